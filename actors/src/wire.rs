@@ -28,7 +28,6 @@ mod shape;
 #[doc(hidden)]
 pub mod stored;
 mod trace;
-mod translation;
 
 use std::any::TypeId;
 use std::fmt;
@@ -67,8 +66,6 @@ pub use crate::wire::payload::Payload;
 pub use crate::wire::shape::{Fit, Misfit, SHAPE_BYTES_MAX, Shape};
 pub use crate::wire::trace::INSTEAD;
 pub(crate) use crate::wire::trace::{ACTOR_REF, REPLY, made_up_reference, note_skipped};
-#[doc(hidden)]
-pub use crate::wire::translation::Translation;
 
 /// The maximum number of payloads of a message.
 pub const PAYLOADS_PER_MESSAGE_MAX: usize = 64;
@@ -195,7 +192,7 @@ impl Schema {
     }
 
     /// Returns the parts of the messages that cannot be sent by position, each with the serde attribute
-    /// that prevents it. Nodes of earlier releases know no other way. This can take milliseconds.
+    /// that prevents it. This can take milliseconds.
     #[must_use]
     pub fn obstacles(&self, engine: &Engine) -> Vec<String> {
         (self.obstacles)(engine)

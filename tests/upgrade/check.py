@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Checks that nodes of this checkout form one cluster with those of each release that speaks its wire.
+"""Checks that nodes of this checkout form one cluster with those of the previous release, and refuse older ones.
 
-It builds probe.rs and ledger.rs against each of them, with $CARGO if that is set. The releases come
+It builds probe.rs and ledger.rs against both releases, with $CARGO if that is set. The releases come
 from the git history and are kept in the target folder. All nodes listen on loopback.
 """
 
@@ -19,7 +19,8 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-RELEASES = ["5317737", "9358b84", "b4abec05"]
+RELEASES = ["5317737", "9358b84", "b4abec05", "2063adca"]
+TOO_OLD, PREVIOUS = RELEASES[-2:]
 CHECKOUT = "checkout"
 PROBE = Path(__file__).resolve().with_name("probe.rs")
 ROOT = Path(__file__).resolve().parents[2]
@@ -77,19 +78,17 @@ def main() -> None:
     parser.add_argument("--old", type=Path, help="a probe that was built against a release")
     parser.add_argument("--new", type=Path, help="a probe that was built against the checkout")
     args = parser.parse_args()
-    releases = [] if args.old else compatible_releases()
+    releases = [] if args.old else [TOO_OLD, PREVIOUS]
     probes = build([*releases, *([] if args.new else [CHECKOUT])])
-    probes.update({name: path for name, path in [("old", args.old), (CHECKOUT, args.new)] if path})
-    for release in releases or ["old"]:
-        for first, other in itertools.permutations([release, CHECKOUT]):
-            with ExitStack() as stack:
-                check(probes, first, other, stack)
+    probes.update({name: path for name, path in [(PREVIOUS, args.old), (CHECKOUT, args.new)] if path})
+    for first, other in itertools.permutations([PREVIOUS, CHECKOUT]):
+        with ExitStack() as stack:
+            check(probes, first, other, stack)
     if releases:
         with ExitStack() as stack:
-            check_ledger(probes, releases, stack)
-
-
-
+            check_refusal(probes, stack)
+        with ExitStack() as stack:
+            check_ledger(probes, stack)
 
 
 def check(probes: dict[str, Path], first: str, other: str, stack: ExitStack) -> None:
@@ -124,7 +123,23 @@ def check(probes: dict[str, Path], first: str, other: str, stack: ExitStack) -> 
         print(f"ok: {first} home, {other} peer, {version} worker: joins, spawns, calls; children {children}")
 
 
-def check_ledger(probes: dict[str, Path], releases: list[str], stack: ExitStack) -> None:
+def check_refusal(probes: dict[str, Path], stack: ExitStack) -> None:
+    """A node that is too old stays out, while one that dials after it joins."""
+    cluster_key = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "cluster.key"
+    nodes: list[Node] = []
+    for version in (CHECKOUT, TOO_OLD, CHECKOUT):
+        seeds = [node.ask("address") for node in nodes[:1]]
+        nodes.append(Node([str(probes[version]), str(cluster_key), f"node-{len(nodes)}", *seeds]))
+        stack.callback(nodes[-1].kill)
+        nodes[-1].ask("address")
+    first, old, last = nodes
+    last.expect("members", 2, PATIENCE_S)
+    first.expect("members", 2, PATIENCE_S)
+    old.expect("members", 1)
+    print(f"ok: {TOO_OLD} is refused")
+
+
+def check_ledger(probes: dict[str, Path], stack: ExitStack) -> None:
     """Hosts of all versions are replaced one by one while a client writes, and then their types change."""
     cluster_key = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "cluster.key"
     hosts: list[Node] = []
@@ -139,7 +154,7 @@ def check_ledger(probes: dict[str, Path], releases: list[str], stack: ExitStack)
         for host in hosts:
             host.expect("settled", f"Some({len(hosts)})", PATIENCE_S)
 
-    for version in [*releases, CHECKOUT, CHECKOUT][:3]:
+    for version in (PREVIOUS, PREVIOUS, CHECKOUT):
         hosts.append(start(version, "old"))
         settle()
     for host in hosts:
@@ -147,8 +162,8 @@ def check_ledger(probes: dict[str, Path], releases: list[str], stack: ExitStack)
     client = start(CHECKOUT, "client")
     client.expect("stored", "true", PATIENCE_S)
     client.expect("write", 15)
-    deploys = [(CHECKOUT, "old"), (CHECKOUT, "new"), (CHECKOUT, "old"), (releases[-1], "old")]
-    for number, (version, role) in enumerate(deploys):
+    deploys = [(CHECKOUT, "old"), (CHECKOUT, "new"), (CHECKOUT, "old"), (PREVIOUS, "old")]
+    for version, role in deploys:
         for _ in range(3):
             hosts.append(start(version, role))
             hosts[-1].expect("declare", "ok")
@@ -156,31 +171,10 @@ def check_ledger(probes: dict[str, Path], releases: list[str], stack: ExitStack)
             hosts.pop(0).expect("leave", "ok")
             settle()
             client.expect("stored", "true", PATIENCE_S)
-        failures = client.ask("failures")
-        # A host of a release may fail the calls that are under way when its actors move.
-        if failures != "0" and number in (1, 2):
-            raise SystemExit(f"FAILED: {failures} calls failed in the deploy of the {role} types")
-        print(f"ok: all hosts replaced by {version} with the {role} types; {failures} calls failed")
+        client.expect("failures", 0)
+        print(f"ok: all hosts replaced by {version} with the {role} types; no call failed")
     client.expect("compare", [])
     print("ok: each account has all entries that it has answered, once and in order")
-
-
-def compatible_releases() -> list[str]:
-    ours = wire_versions()
-    releases = [release for release in RELEASES if ours & wire_versions(release)]
-    for release in RELEASES:
-        if release not in releases:
-            print(f"left out: {release} speaks another version of the wire")
-    if not releases:
-        raise SystemExit("FAILED: no release speaks the wire of the checkout")
-    return releases
-
-
-def wire_versions(*commit: str) -> set[int]:
-    """Returns the versions that the handshake of a commit offers, or else those of the checkout."""
-    command = ["git", "grep", "-h", "const VERSIONS: RangeInclusive<u16>", *commit, "--", "*net/*hello.rs"]
-    ((first, last),) = re.findall(r"(\d+)\.\.=(\d+)", subprocess.check_output(command, cwd=ROOT, text=True))
-    return set(range(int(first), int(last) + 1))
 
 
 def build(versions: list[str]) -> dict[str, Path]:

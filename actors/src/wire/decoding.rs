@@ -9,10 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use scoped_tls::scoped_thread_local;
 use serde::de::DeserializeOwned;
 
-use super::erased::{Decode, Error};
+use super::erased::Decode;
 use super::offline::Offline;
 use super::trace::{described, trace};
-use super::translation::{Reader, Translation};
 use super::{CARRIER, CallId, OUTSIDE, Payloads, Protocol, Shape, discarding, named, positional};
 use crate::carrier::{Carrier, InboundMessage};
 use crate::error::{CallError, Why};
@@ -22,13 +21,11 @@ use crate::interchange;
 const UNREAD: &str = "the rest of the message could not be decoded";
 
 /// How the bytes of a value are read. Internal: no promise of stability.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub enum Reading {
     /// By position, as the type asks for them.
     #[default]
     Positional,
-    /// By position, from an earlier release whose types have other fields.
-    Translated(Arc<Translation>),
     /// By their names. The answers to their replies have names as well.
     Named,
     /// They have names, but their writer has the same type. So they are read by position, like its later
@@ -265,10 +262,6 @@ impl<'a> Place<'a> {
     ) -> Result<(), String> {
         match reading {
             Reading::Positional => interchange::fill(head, self.erased()),
-            Reading::Translated(translation) => {
-                let mut reader = Reader::new(translation, head);
-                self.erased().decode_from(&mut reader).map_err(Error::into_text)
-            }
             Reading::SameType => match named::to_positional(head) {
                 Ok(positional) => self.read_positional(&positional),
                 Err(_) => self.read_named(carrier, head),

@@ -1,5 +1,5 @@
 //! One serialiser and one deserialiser for all that need not be fast: cold protocols, the MessagePack of
-//! child processes, messages of other releases, and the tracing of shapes.
+//! child processes, values with names, and the tracing of shapes.
 //!
 //! Serde compiles the code of a type once for each format and for each of its helper types, and so for all
 //! types within it. A library such as `rmp_serde` has several of them. Here there is one in each direction,

@@ -34,7 +34,7 @@ pub fn names(stored: &[u8]) -> Option<&[u8]> {
     split(stored).map(|(_, named)| named)
 }
 
-/// Returns stored arguments as a node of an earlier release reads them.
+/// Returns stored arguments as releases up to 0.3.0 have written them.
 ///
 /// # Errors
 /// Returns the reason if they cannot be written by position.

@@ -44,7 +44,7 @@ pub struct NetConfig {
     /// The runtime that serves direct connections. With `None` (the default), that of the network does.
     pub actors: Option<tokio::runtime::Handle>,
     pub(crate) versions: RangeInclusive<u16>,
-    /// The features of this layer that do not depend on other settings.
+    /// The features of this layer that do not depend on other settings, and the release.
     pub(crate) own_features: u64,
 }
 
@@ -69,7 +69,9 @@ impl NetConfig {
             observer: false,
             actors: None,
             versions,
-            own_features: hello::feature::BULK_AS_CALLS | hello::feature::DIRECT,
+            own_features: hello::feature::BULK_AS_CALLS
+                | hello::feature::DIRECT
+                | u64::from(hello::RELEASE) << hello::RELEASE_SHIFT,
         }
     }
 }

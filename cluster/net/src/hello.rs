@@ -1,9 +1,12 @@
-//! The hello, the first frame of each side: supported protocol versions and features, and the boot
-//! number.
+//! The hello, the first frame of each side: supported protocol versions and features, the release, and
+//! the boot number.
 //!
 //! Two nodes use the highest version that both support. Without a common version they disconnect,
 //! and each reports both version ranges. A feature is used if both sides set its bit; unknown bits
 //! are ignored.
+//!
+//! Invariant **HL-1**: two nodes connect only if they are of the same release or of consecutive ones. So
+//! no code has to serve a node that is older than the previous release.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -15,6 +18,11 @@ use super::{frame::Violation, limits::ADDRESS_BYTES_MAX};
 
 /// The protocol versions that this build speaks.
 pub(super) const VERSIONS: RangeInclusive<u16> = 3..=3;
+
+/// The number of this release, which is the minor version of the package.
+pub(super) const RELEASE: u8 = 5;
+/// The release stands in the highest byte of the features.
+pub(super) const RELEASE_SHIFT: u32 = 56;
 
 /// What two nodes have agreed on when they connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -151,9 +159,23 @@ impl Hello {
             version: *self.versions.end().min(ours.end()),
             ours: ends(ours),
             theirs: ends(&self.versions),
-            features: self.features & features,
+            features: self.features & features & !(u64::MAX << RELEASE_SHIFT),
             observer: self.class == Class::Observer,
         }
+    }
+
+    /// Refuses a peer that is more than one release away (HL-1).
+    pub(super) fn check_release(&self) -> Result<(), HelloError> {
+        let theirs = match self.features >> RELEASE_SHIFT {
+            // Release 0.4.0 has no number yet, and is the first with direct connections.
+            0 if self.features & feature::DIRECT != 0 => 4,
+            0 => return Err(HelloError::Release { theirs: "0.3.0 or earlier".into() }),
+            number => number,
+        };
+        if theirs.abs_diff(RELEASE.into()) > 1 {
+            return Err(HelloError::Release { theirs: format!("0.{theirs}.0") });
+        }
+        Ok(())
     }
 
     pub(super) fn node(&self, key: PeerKey) -> NodeId {
@@ -168,6 +190,12 @@ pub(super) enum HelloError {
         theirs.start(), theirs.end(), ours.start(), ours.end()
     )]
     Version { ours: RangeInclusive<u16>, theirs: RangeInclusive<u16> },
+    #[error(
+        "the peer runs Mobula {theirs} and this node 0.{RELEASE}.0, but only consecutive releases form \
+         a cluster: upgrade all nodes by one release at a time, or stop them all, back up the journal \
+         and start the new ones"
+    )]
+    Release { theirs: String },
     #[error(transparent)]
     Violation(#[from] Violation),
 }
@@ -193,6 +221,19 @@ mod tests {
         let terms = hello().terms(&(2..=9), 2);
         assert_eq!((terms.version, terms.features), (2, 0));
         assert_eq!(terms.to_string(), "protocol version 2 (this node 2-9, the peer 1-2)");
+    }
+
+    /// HL-1
+    #[test]
+    fn only_the_releases_before_and_after_this_one_are_accepted() {
+        assert_eq!(RELEASE.to_string(), env!("CARGO_PKG_VERSION_MINOR"));
+        let check = |features| Hello { features, ..hello() }.check_release();
+        let accepted = (1..=u8::MAX).filter(|it| check(u64::from(*it) << RELEASE_SHIFT).is_ok());
+        assert_eq!(Vec::from_iter(accepted), [RELEASE - 1, RELEASE, RELEASE + 1]);
+        // These are the features of 0.4.0 and of 0.3.0.
+        assert_eq!(check(feature::BULK_AS_CALLS | feature::DIRECT | 3), Ok(()));
+        let refused = check(feature::BULK_AS_CALLS | 1).unwrap_err().to_string();
+        assert!(refused.contains("0.3.0 or earlier") && refused.contains("one release at a time"));
     }
 
     #[test]

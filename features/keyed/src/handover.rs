@@ -19,7 +19,7 @@ use mobula_actors::carrier::Forwarded;
 use mobula_actors::id::NodeId;
 use mobula_actors::wire::{self, Schema};
 use mobula_actors::{CallError, Kind, Reply, Why};
-use mobula_node::keys::{Mail, actor_of_key, hash_of, is_earlier_release};
+use mobula_node::keys::{Mail, actor_of_key, hash_of};
 use mobula_node::{Node, extension};
 use serde_bytes::ByteBuf;
 use tokio::time::{Instant, sleep};
@@ -88,16 +88,10 @@ impl<A: Kind> Shards<A> {
         }
     }
 
-    /// Returns the owner in the view, unless it is of an earlier release, which awaits no keys.
-    pub(crate) fn current_owner(&self, shard: Shard) -> Option<NodeId> {
-        let node = self.directory.node()?;
-        self.directory.view().owner(shard).filter(|owner| !is_earlier_release(&node, *owner))
-    }
-
     /// Offers the contents of an inbox to the owner. Returns `false` if they cannot be passed as a
     /// parcel, and have to be sent one by one.
     pub(crate) async fn pass_to_owner(&self, inbox: &Inbox<A::Msg>) -> bool {
-        let Some(owner) = self.current_owner(inbox.shard) else { return false };
+        let Some(owner) = self.directory.view().owner(inbox.shard) else { return false };
         self.pass(owner, inbox, Direction::ToOwner).await
     }
 

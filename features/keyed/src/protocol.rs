@@ -30,9 +30,6 @@ impl<A: Kind> Protocol for KeyedMsg<A> {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// What earlier releases have in the place of `HandOver`: stop the actors of these shards in order. The answer is the highest term that the receiver
-    /// has seen, or `None` if its view disagrees.
-    Release { shards: Vec<Shard>, hosts: Vec<NodeId>, reply: Reply<Option<u64>> },
     /// Accept no more writes of earlier terms. The answer lists the shards of which the receiver has
     /// entries, or is `None` if it has seen a later term.
     Claim { shards: Vec<Shard>, term: u64, reply: Reply<Option<Vec<Shard>>> },
@@ -42,7 +39,8 @@ pub(crate) enum Request {
     Store { updates: Vec<Update>, reply: Reply<Vec<Shard>> },
     /// Drop these shards, which are complete on two other nodes in the given terms.
     Discard { shards: Vec<(Shard, u64)>, reply: Reply<()> },
-    /// Let the keys of these shards leave. The answer is as for `Release`, with those that are not done yet.
+    /// Let the keys of these shards leave. The answer is the highest term that the receiver has seen, with the
+    /// keys that are not done yet, or `None` if its view disagrees.
     HandOver { shards: Vec<Shard>, hosts: Vec<NodeId>, reply: Reply<Option<(u64, Vec<Leaver>)>> },
     /// List the keys of these shards that are still leaving.
     Leavers { shards: Vec<Shard>, reply: Reply<Vec<Leaver>> },

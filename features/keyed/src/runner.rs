@@ -268,7 +268,8 @@ impl<A: Kind> KeyRun<'_, A> {
         } else if hurries.load(Ordering::SeqCst) || activations.is_stopping() || self.is_orphaned()
         {
             Urgency::Now
-        } else if !self.inbox.is_leaving() || self.shards.current_owner(self.inbox.shard).is_none()
+        } else if !self.inbox.is_leaving()
+            || self.shards.directory.view().owner(self.inbox.shard).is_none()
         {
             Urgency::Soon
         } else if directory.view().staying.contains(me) {

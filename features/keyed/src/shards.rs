@@ -107,11 +107,6 @@ impl<A: Kind> Shards<A> {
                 reply.send(self.receive_parcel(from, parcel, mail))
             }
             Request::Delete { key, reply } => self.delete(&key, reply),
-            Request::Release { shards, hosts, reply } => {
-                let this = self.clone();
-                Handle::current()
-                    .spawn_boxed(async move { reply.send(this.release(&shards, &hosts).await) });
-            }
             Request::Claim { shards, term, reply } => reply.send(self.claim(shards, term, from)),
             Request::Read { shard, from, reply } => {
                 let page = self.replicas.get(shard).page(&from, &mut { PAGE_BYTES });
@@ -154,27 +149,6 @@ impl<A: Kind> Shards<A> {
         let view = self.directory.view();
         view.hosts.iter().all(|host| hosts.contains(host))
             && shards.iter().all(|shard| view.owner(*shard) != Some(self.me))
-    }
-
-    /// Gives shards to a node of an earlier release, which waits for all their actors.
-    async fn release(&self, shards: &[Shard], hosts: &[NodeId]) -> Option<u64> {
-        if !self.agrees(shards, hosts) {
-            return None;
-        }
-        for shard in shards {
-            if let Some(ownership) = &mut self.replicas.get(*shard).ownership {
-                ownership.released = true;
-            }
-        }
-        self.activations.evict(|shard| shards.contains(&shard));
-        let is_stopping = |shard: &Shard| {
-            let replica = self.replicas.get(*shard);
-            replica.running > 0 && replica.serving().is_none()
-        };
-        while shards.iter().any(is_stopping) {
-            tokio::time::sleep(HANDOVER_POLL).await;
-        }
-        Some(self.highest_term(shards))
     }
 
     fn store(&self, update: Update, from: NodeId) -> Result<(), Shard> {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use futures::future::join_all;
 use mobula_actors::Kind;
 use mobula_actors::id::NodeId;
-use mobula_node::keys::is_earlier_release;
 
 use crate::limits::VIEW_INTERVAL;
 use crate::protocol::{Leaver, Request};
@@ -74,12 +73,6 @@ impl<A: Kind> Shards<A> {
         view: &View,
     ) -> Option<(u64, Vec<Leaver>)> {
         let (shards, hosts) = (shards.to_vec(), view.hosts.clone());
-        if is_earlier_release(&self.directory.node()?, host) {
-            return Some((
-                self.ask(host, |reply| Request::Release { shards, hosts, reply }).await??,
-                Vec::new(),
-            ));
-        }
         self.ask(host, |reply| Request::HandOver { shards, hosts, reply }).await?
     }
 

@@ -42,7 +42,7 @@ pub(crate) enum Query {
     /// `Option<Recording>`, from the node that runs the actor. It records a profile unless it has
     /// one that is newer than `after_us`.
     Profile { actor: String, after_us: u64 },
-    /// `Vec<Problem>`. Earlier releases know neither this nor the following ones.
+    /// `Vec<Problem>`.
     Problems,
     /// `Vec<StatusTable>`: the rows with this name, including their details.
     Entry(String),

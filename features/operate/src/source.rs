@@ -107,21 +107,6 @@ impl Survey<'_> {
         lists.flat_map(|(node, rows)| rows.into_iter().map(move |row| (node, row))).collect()
     }
 
-    /// Like [`rows`](Self::rows), for a query that earlier releases refuse. Those do not count as silent.
-    pub(crate) async fn rows_if_known<T: DeserializeOwned>(
-        &self,
-        query: Query,
-    ) -> Vec<(NodeId, T)> {
-        let silent = Mutex::new(self.silent.lock().clone());
-        let aside = Survey {
-            source: self.source,
-            nodes: self.nodes.clone(),
-            names: BTreeMap::new(),
-            silent,
-        };
-        aside.rows(query).await
-    }
-
     pub(crate) async fn children(&self, filter: ChildFilter) -> Vec<Child> {
         self.rows(Query::Children(filter)).await.into_iter().map(|(_, child)| child).collect()
     }

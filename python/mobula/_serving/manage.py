@@ -64,15 +64,14 @@ def _describe_all() -> list[dict[str, Any]]:
 
 
 def _describe(name: str) -> dict[str, Any]:
-    """A controller of an earlier release tells neither the range, the version nor the share."""
     status = Running(name)._ask("Status")
-    canary = status["canary"] and {"ready": status["canary"]["replicas"], "share": status.get("canary_share")}
+    canary = status["canary"] and {"ready": status["canary"]["replicas"], "share": status["canary_share"]}
     return {
         "name": name,
         "kind": KINDS[status["interface"]],
         "ready": status["stable"]["replicas"],
-        "replicas": status.get("range"),
-        "version": status.get("version"),
+        "replicas": status["range"],
+        "version": status["version"],
         "canary": canary,
         "url": status["url"],
     }

@@ -1,7 +1,7 @@
 //! Finds what serde can derive and postcard cannot carry, so that it is named before it fails.
 //!
-//! Nodes of earlier releases send neither names nor types. A type that asks for them cannot be read
-//! there, and a field that is left out shifts those behind it.
+//! A value that is written by position has neither names nor types. A type that asks for them cannot be
+//! read from it, and a field that is left out shifts those behind it.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -96,7 +96,8 @@ impl LaneHandler {
     }
 
     pub(super) fn greeted(&mut self, body: &Bytes) -> Result<(), CloseReason> {
-        let hello = match Hello::decode(body, &self.hub.versions) {
+        let hello = Hello::decode(body, &self.hub.versions);
+        let hello = match hello.and_then(|hello| hello.check_release().map(|()| hello)) {
             Ok(hello) => hello,
             Err(HelloError::Violation(violation)) => return Err(violation.into()),
             Err(mismatch) => return Err(CloseReason::Refused(mismatch.to_string())),

@@ -262,6 +262,17 @@ async fn other_protocol_versions_are_refused_with_both_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_older_than_the_previous_release_is_refused_with_the_steps_to_upgrade() {
+    // HL-1
+    let (first, second) = (Identity::generate(), Identity::generate());
+    let old = Node::start(NetConfig { own_features: 0, ..config(&first, &[&second]) }).await;
+    let mut new = Node::start(config(&second, &[&first])).await;
+    new.dial(&old);
+    let DialOutcome::Other(why) = new.outcome().await else { panic!("a reason") };
+    assert!(why.contains("0.3.0 or earlier") && why.contains("one release at a time"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_later_life_replaces_the_earlier_and_never_the_reverse() {
     // N-3
     let (first, second) = (Identity::generate(), Identity::generate());

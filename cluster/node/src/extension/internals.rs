@@ -65,14 +65,11 @@ pub fn hosted(node: &Node, kind: &str) -> Option<Hosted> {
     node.cluster()?.hosting.kinds.get(kind).cloned()
 }
 
-/// Returns encoded arguments in a form that every member can read, which is without names as long as a
-/// node of an earlier release is connected.
+/// Returns encoded arguments in a form that every member can read, which is the one that they have.
+#[doc(hidden)]
 #[must_use]
-pub fn args_for_all(node: &Node, args: Vec<u8>) -> Vec<u8> {
-    match node.cluster() {
-        Some(cluster) => cluster.routing.args_for_all(args),
-        None => args,
-    }
+pub fn args_for_all(_: &Node, args: Vec<u8>) -> Vec<u8> {
+    args
 }
 
 /// Waits until all extensions of the node have started, which they do one after the other. Never

@@ -39,7 +39,7 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for the nodes that have sent to the actor (FW-3). Casts from a node that does not
 /// answer may be lost.
 const SENDERS_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same if the home or the new node is of an earlier release, which leaves a move only three seconds.
+/// The same at the end of a drain, which otherwise leaves a move half of its remaining time.
 const SENDERS_TIMEOUT_SHORT: Duration = Duration::from_millis(500);
 /// With up to so many connections, all peers are notified of a move, since any may be about to send.
 const NOTIFY_ALL_MAX: usize = 16;
@@ -106,7 +106,7 @@ impl Hosting {
     pub(crate) async fn forward(self: Arc<Self>, home: NodeId, order: Move) {
         let Move { actor, epoch, .. } = order;
         let Some(inbound) = self.between_runs(actor, epoch) else { return };
-        let timeout = self.senders_timeout(home, order.to);
+        let timeout = self.senders_timeout();
         tokio::join!(self.notify_senders(actor, home, timeout), self.send_groups(order, timeout));
         // Senders on this node ask the home as well.
         self.routing.routes().learn(actor, Route::Unknown);
@@ -134,10 +134,7 @@ impl Hosting {
     }
 
     /// Returns how long a move waits for senders (FW-3).
-    fn senders_timeout(&self, home: NodeId, to: NodeId) -> Duration {
-        if self.peers.is_earlier_release(home) || self.peers.is_earlier_release(to) {
-            return SENDERS_TIMEOUT_SHORT;
-        }
+    fn senders_timeout(&self) -> Duration {
         let left = self.drain_time_left().unwrap_or(Duration::MAX);
         (left / 2).clamp(SENDERS_TIMEOUT_SHORT, SENDERS_TIMEOUT)
     }
@@ -186,7 +183,7 @@ impl Hosting {
         &self,
         order: Move,
         schema: &Schema,
-        batch: &mut Vec<Forwarded>,
+        batch: &mut [Forwarded],
     ) -> Result<(), CallError> {
         let Move { actor, to, reservation, .. } = order;
         let service = self.peers.module(to).ok_or(CallError::Rejected(Why::Unreachable))?;
@@ -195,7 +192,7 @@ impl Hosting {
             let told = service.call(|taken| HostingMsg::Waited { batch, taken });
             told.timeout(BATCH_TIMEOUT).await.map(|()| true)
         };
-        self.routing.send_mail((to, actor), schema, batch, hand_over).await.map(drop)
+        self.routing.send_mail(to, schema, batch, hand_over).await.map(drop)
     }
 
     /// Stores messages that waited for an actor on its previous node.
@@ -281,11 +278,11 @@ mod tests {
     #[tokio::test]
     async fn a_silent_sender_does_not_use_up_the_time_of_a_drain() {
         let node = Node::builder().start().await.unwrap();
-        let (hosting, me) = (&node.cluster().unwrap().hosting, node.id().unwrap());
-        assert_eq!(hosting.senders_timeout(me, me), SENDERS_TIMEOUT);
+        let hosting = &node.cluster().unwrap().hosting;
+        assert_eq!(hosting.senders_timeout(), SENDERS_TIMEOUT);
         hosting.drain(SENDERS_TIMEOUT).await;
-        assert!(hosting.senders_timeout(me, me) <= SENDERS_TIMEOUT / 2);
+        assert!(hosting.senders_timeout() <= SENDERS_TIMEOUT / 2);
         hosting.drain(Duration::ZERO).await;
-        assert_eq!(hosting.senders_timeout(me, me), SENDERS_TIMEOUT, "that drain is over");
+        assert_eq!(hosting.senders_timeout(), SENDERS_TIMEOUT, "that drain is over");
     }
 }

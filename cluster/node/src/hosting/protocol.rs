@@ -18,7 +18,7 @@ use crate::hosting::RunRequest;
 use crate::hosting::forwarding::{MailboxBatch, Move};
 use crate::hosting::position::TreePosition;
 use crate::hosting::reservation::{owner_of, owner_of_key};
-use crate::members::peers::{Peers, origin_of};
+use crate::members::peers::origin_of;
 use crate::protocol::NodeProtocol;
 
 use mobula_decisions::placement::{
@@ -58,7 +58,7 @@ pub(crate) enum HostingMsg {
     Drain { actor: ActorId, epoch: Option<Epoch> },
     /// Names the groups that an actor which is about to start here has joined on the sender.
     Groups { reservation: u128, actor: ActorId, groups: Vec<String>, taken: Reply<()> },
-    /// Keeps a reservation of the sender from expiring. Earlier releases do not know this.
+    /// Keeps a reservation of the sender from expiring.
     Renew { reservation: u128 },
 }
 protocol!(HostingMsg = "mobula.hosting/1");
@@ -94,16 +94,6 @@ pub(crate) enum Unreserved {
     /// The node hosts the kind, but does not permit this member to start it.
     #[error(transparent)]
     Denied(Denied),
-}
-
-impl HostingMsg {
-    /// Returns the request to drain an actor on `node`. A node of an earlier release can only stop it.
-    pub(crate) fn drain(peers: &Peers, node: NodeId, actor: ActorId, epoch: Option<Epoch>) -> Self {
-        if peers.is_earlier_release(node) {
-            return Self::End { actor, epoch, exit: Exit::Shutdown, kill: false };
-        }
-        Self::Drain { actor, epoch }
-    }
 }
 
 impl NodeProtocol for HostingMsg {

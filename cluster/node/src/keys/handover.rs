@@ -15,20 +15,20 @@ use crate::access::code::{is_code_protocol, sender_denied};
 use crate::routing::mail::Mail;
 
 impl Mail {
-    /// Lets `hand_over` bring `batch` to the node `to`, and returns whether that has taken it. `actor`
-    /// names the receiver in dead letters.
+    /// Lets `hand_over` bring `batch` to the node `to`, and returns whether that has taken it.
     ///
     /// # Errors
     /// Returns the error of `hand_over`, or why `to` cannot be reached.
+    #[expect(clippy::ptr_arg, reason = "the signature is released")]
     pub async fn send<F: Future<Output = Result<bool, CallError>>>(
         node: &Node,
-        (to, actor): (NodeId, ActorId),
+        (to, _): (NodeId, ActorId),
         schema: &Schema,
         batch: &mut Vec<Forwarded>,
         hand_over: impl FnOnce(Self) -> F,
     ) -> Result<bool, CallError> {
         let routing = &node.cluster().ok_or(CallError::Rejected(Why::NoRoute))?.routing;
-        routing.send_mail((to, actor), schema, batch, hand_over).await
+        routing.send_mail(to, schema, batch, hand_over).await
     }
 
     /// Decodes the messages that `from` has sent, and returns each with its position and its deadline. Those
@@ -70,10 +70,11 @@ pub fn dead_letter(label: &str, key: &str, why: Why, messages: u64) -> DeadLette
     DeadLetter::new(actor_of_key(label, key), format!("{label} {key:?}"), why, messages)
 }
 
-/// Whether a member is of an earlier release, which hands over whole shards only.
+/// Whether a member is of release 0.3.0 or earlier. No such node can join any more.
+#[doc(hidden)]
 #[must_use]
-pub fn is_earlier_release(node: &Node, member: NodeId) -> bool {
-    node.cluster().is_some_and(|cluster| cluster.peers.is_earlier_release(member))
+pub fn is_earlier_release(_: &Node, _: NodeId) -> bool {
+    false
 }
 
 /// Returns the groups of the cluster that an actor has joined on this node.

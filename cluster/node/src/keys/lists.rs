@@ -4,7 +4,7 @@
 //! form its *list*, of which gossip carries only a hash. A node asks one member for each different list.
 //!
 //! Invariants:
-//! - **KL-1** A node whose kinds all fit publishes no list, so earlier releases see the same hosts.
+//! - **KL-1** A node whose kinds all fit publishes no list, so no other node has to ask it.
 //! - **KL-2** A list is accepted only if it has the hash that its member has published.
 
 use std::collections::HashMap;
@@ -73,11 +73,8 @@ impl KindList {
         if kinds.len() > KINDS_MAX {
             return Err(NodeError::TooManyKinds { count: kinds.len() });
         }
-        // An earlier release may run a listed kind a second time, and only a journal fences that.
-        let (durable, keyed): (Vec<_>, Vec<_>) =
-            kinds.iter().partition(|label| label.starts_with("durable:"));
         let mut listed = Vec::new();
-        for label in keyed.into_iter().chain(durable) {
+        for label in kinds {
             if fits(label) && labels.len() + 1 < LABELS_MAX {
                 labels.push(label.clone());
             } else {
@@ -146,13 +143,8 @@ impl KindLists {
         });
         others.insert(member, list.clone());
         drop(others);
-        let (peers, runtime) = (self.peers.clone(), self.peers.system.runtime());
         if let Some(list) = &list {
-            runtime.spawn_boxed(list.clone().fetch(peers, member));
-        } else if let Some(own) = &self.own
-            && let Some(shared) = labels.iter().find(|label| own.contains(hash_of(label)))
-        {
-            runtime.spawn_boxed(report_if_unaware(peers, member, shared.clone()));
+            self.peers.system.runtime().spawn_boxed(list.clone().fetch(self.peers.clone(), member));
         }
         list
     }
@@ -182,17 +174,4 @@ fn label_of(kinds: &[u64]) -> String {
 async fn ask(peers: &Peers, member: NodeId) -> Result<Vec<u64>, CallError> {
     let module = peers.module::<KeyMsg>(member).ok_or(CallError::Rejected(Why::NoRoute))?;
     module.call(|kinds| KeyMsg::List { kinds }).timeout(ASK_TIMEOUT).await
-}
-
-/// A member that knows no lists does not see that it shares a listed kind with this node.
-async fn report_if_unaware(peers: Arc<Peers>, member: NodeId, kind: String) {
-    let is_refused =
-        matches!(ask(&peers, member).await, Err(CallError::Rejected(Why::Incompatible(_))));
-    // The earliest releases have no actor that could refuse the request.
-    if is_refused || peers.is_earlier_release(member) {
-        tracing::error!(
-            target: "mobula::node", %member, kind,
-            "a node of an earlier release cannot see all kinds of this node, so both may run the same keys: upgrade it, or host no more kinds here than fit into {LABELS_MAX} labels"
-        );
-    }
 }

@@ -41,7 +41,7 @@ pub(super) enum Route {
     Changing(VecDeque<(KeyCarrier, Outgoing)>),
 }
 
-/// The requests with which senders find hosts and keep messages in order. Earlier releases refuse them.
+/// The requests with which senders find hosts and keep messages in order.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum KeyMsg {
     /// Answers when the earlier messages for this shard have reached an owner (KR-1).

@@ -14,7 +14,7 @@ use crate::placing::Placer;
 
 /// How long a home waits for a mailbox to be forwarded.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(600);
-/// The same without a connection to the previous node, or if the new one cannot renew a reservation.
+/// The same without a connection to the previous node.
 const FORWARD_TIMEOUT_SHORT: Duration = Duration::from_secs(3);
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -46,18 +46,15 @@ impl Placer {
     async fn forward(&self, from: NodeId, order: Move) -> Result<(), CallError> {
         let service = self.peers.module(from).ok_or(CallError::Rejected(Why::NoRoute))?;
         let _is_travelling = self.travelling.subscribe();
-        let can_renew = !self.peers.is_earlier_release(order.to);
         let answered = async {
-            // A reservation that is not renewed would not outlast both the dial and the call.
-            let may_wait = can_renew
-                && (from == self.peers.id
-                    || self.peers.open_link(from, FORWARD_TIMEOUT_SHORT).await.is_some());
+            let may_wait = from == self.peers.id
+                || self.peers.open_link(from, FORWARD_TIMEOUT_SHORT).await.is_some();
             let timeout = if may_wait { FORWARD_TIMEOUT } else { FORWARD_TIMEOUT_SHORT };
             service.call(|done| HostingMsg::Forward { order, done }).timeout(timeout).await
         };
         tokio::select! {
             done = answered => done,
-            never = self.keep_renewing(order), if can_renew => match never {},
+            never = self.keep_renewing(order) => match never {},
         }
     }
 

@@ -29,7 +29,7 @@ impl Child for PlacedChild {
 
     fn drain(&self) {
         let peers = &self.routing.peers;
-        peers.tell(self.node, HostingMsg::drain(peers, self.node, self.actor, Some(self.epoch)));
+        peers.tell(self.node, HostingMsg::Drain { actor: self.actor, epoch: Some(self.epoch) });
     }
 
     fn kill(&self) {

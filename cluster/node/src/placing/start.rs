@@ -7,7 +7,6 @@ use mobula_actors::carrier::{Carrier, Monitor};
 use mobula_actors::demand::Place;
 use mobula_actors::id::{Epoch, NodeId};
 use mobula_actors::spawner::{Local, Request, Site, Started, start_here};
-use mobula_actors::wire::stored;
 use mobula_actors::{CallError, Exit, Lost, Payload, Restart, Settings, SpawnError, Why};
 
 use crate::access::code::{is_code_kind, receiver_denied};
@@ -15,7 +14,6 @@ use crate::hosting::RunRequest;
 use crate::hosting::exclusive::PERMIT_TIMEOUT;
 use crate::hosting::protocol::{HostingMsg, StartOrder};
 use crate::placing::{ANSWER_SLACK, Placer, TURN_SLACK};
-use crate::routing::encodings::{for_earlier_release, takes_names};
 
 impl Placer {
     /// Starts an actor that can only run on this node.
@@ -86,11 +84,7 @@ impl Placer {
             let why = "arguments for another node must not contain replies or payloads";
             return Err(SpawnError::Refused(why.into()));
         }
-        let mut bytes = std::mem::take(&mut args.head);
-        if self.peers.open_link(node, ANSWER_SLACK).await.is_some_and(|link| !takes_names(&link)) {
-            let refused = |why| SpawnError::Node(CallError::Rejected(for_earlier_release(why)));
-            bytes = stored::by_position(&bytes).map_err(refused)?;
-        }
+        let bytes = std::mem::take(&mut args.head);
         let Request { settings, order, seed, .. } = request;
         let timeout = settings.start_timeout.saturating_add(ANSWER_SLACK);
         let timeout = if order.epoch > Epoch(1) { timeout + TURN_SLACK } else { timeout };

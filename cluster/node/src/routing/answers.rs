@@ -1,31 +1,21 @@
 //! Sends the frames that cannot be returned to their sender: answers, refusals and credit.
 
-use mobula_actors::carrier::Carrier;
+use mobula_actors::SpawnBoxed;
 use mobula_actors::id::NodeId;
-use mobula_actors::wire::{CallId, Outgoing};
-use mobula_actors::{CallError, Lost, SpawnBoxed};
+use mobula_actors::wire::Outgoing;
 use mobula_net::{Lane, Link, Message, Order, Refused};
 
 use crate::routing::Routing;
-use crate::routing::encodings::{by_position, takes_names};
 use crate::routing::frames::{self, EncodedHead, NAMED, REPLY};
 
 impl Routing {
     pub(super) fn reply_there(&self, node: NodeId, number: u64, answer: &mut Outgoing) {
         // An answer can contain calls, such as those for the next items of a stream.
         self.record_sent(&answer.calls, node);
-        let link = self.peers.link(node);
-        let mut target = if answer.is_named { NAMED } else { 0 };
-        if answer.is_named && link.as_ref().is_some_and(|link| !takes_names(link)) {
-            target = 0;
-            if let Err(why) = by_position(answer) {
-                let error = CallError::Unknown(Lost::Undecodable(why.to_string()));
-                return self.reply(CallId { origin: node, number }, Err(error));
-            }
-        }
+        let target = if answer.is_named { NAMED } else { 0 };
         let mut head = EncodedHead::default();
         head.reply(number, answer);
-        let Some(link) = link else {
+        let Some(link) = self.peers.link(node) else {
             return self
                 .hold_answer(node, Message { target, ..frames::frame(REPLY, &head, answer) });
         };

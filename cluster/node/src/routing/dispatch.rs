@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::carrier::{Carrier, ExportedActor, InboundMessage};
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::wire::{INSTEAD, REPLIES_PER_MESSAGE_MAX, Reading, Schema};
+use mobula_actors::wire::{REPLIES_PER_MESSAGE_MAX, Reading};
 use mobula_actors::{Control, Engine, Why};
 use mobula_net::{Link, MessageRef, Verb};
 use tracing::{Span, info_span};
@@ -20,7 +20,6 @@ use crate::access::code::sender_denied;
 use crate::access::rights::denied;
 use crate::observe::status::is_status_query;
 use crate::routing::Routing;
-use crate::routing::encodings::takes_names;
 use crate::routing::frames::{self, GONE, GoneHead, MessageHead};
 use crate::routing::receive_credit::{CreditGrant, KnownLine};
 use crate::routing::shapes::Heard;
@@ -93,7 +92,7 @@ impl<'a> Dispatcher<'a> {
         let deliver = || target.inbound.deliver_in(span, carrier, inbox, target.extra);
         let delivered = match &target.reading {
             None | Some((_, Reading::Positional)) => deliver(),
-            Some((_, reading)) => sender.routing.reading(from, reading.clone(), deliver),
+            Some((_, reading)) => sender.routing.reading(from, *reading, deliver),
         };
         if let Err(why) = delivered {
             sender.not_accepted(head, target, why);
@@ -204,31 +203,11 @@ impl Sender<'_> {
 
     /// Refuses a message that could not be decoded, or that the mailbox did not accept.
     #[cold]
-    fn not_accepted(&self, head: &MessageHead, target: &Target, mut why: Why) {
+    fn not_accepted(&self, head: &MessageHead, target: &Target, why: Why) {
         let from = self.node;
-        if let (Why::Incompatible(text), false) = (&mut why, takes_names(self.link)) {
-            self.explain(target.inbound.schema(), text);
-        }
         tracing::debug!(target: "mobula::node", %from, actor = %head.actor, %why, "refused a message");
         self.tell(head, Some(target.inbound.schema().name()), &why);
         self.routing.return_credit(target.line);
-    }
-
-    /// Adds what is known about a protocol whose message from an earlier release could not be decoded.
-    fn explain(&self, schema: &Schema, text: &mut String) {
-        let Routing { shapes, peers, .. } = self.routing;
-        if shapes.differs(self.node, schema.name()) {
-            text.push_str("; its sender and its receiver do not have the same variants");
-        }
-        match shapes.own(schema, &peers.system).obstacles(schema, &peers.system) {
-            // The text about all such types gives way to the one that names the field.
-            Some(why) if text.ends_with(INSTEAD) => *text = format!("{}: {why}", schema.name()),
-            Some(why) => {
-                text.push_str("; ");
-                text.push_str(why);
-            }
-            None => {}
-        }
     }
 
     /// Returns the reason why an actor that a message names is not here.

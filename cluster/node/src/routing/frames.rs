@@ -8,7 +8,7 @@
 //! CREDIT    control  actor, messages                       –                –
 //! GONE      control  actor                                 –                –
 //! HANDED    call     call number, node                     –                –
-//! SHAPE     call     number and name of a protocol         –                its shape
+//! SHAPE     call     number and name of a protocol         –                its fingerprint
 //! FITS      control  number of a protocol, why not         –                –
 //! CHUNK     bulk     –                                     –                the next part of an object
 //! TRACED    call     a W3C `traceparent`, then the same as in `MESSAGE`
@@ -16,8 +16,8 @@
 //! REFUSED   control  actor, protocol, why                  –                –
 //! ```
 //!
-//! The target of a `MESSAGE` is the number of its protocol. A node of an earlier release gets 0 once it has
-//! confirmed the shape. [`NAMED`] is added to the target of a message or an answer that has names.
+//! The target of a `MESSAGE` is the number of its protocol. It is 0 in the queries of an observer.
+//! [`NAMED`] is added to the target of a message or an answer that has names.
 //! The target of a `CHUNK` is the number that its receiver gave to the object. A
 //! receiver may skip a frame of an unknown kind if the high bit of the kind is set.
 
@@ -255,29 +255,6 @@ fn unframe(message: Message, parts: &Parts, body_bytes: usize, outgoing: &mut Ou
     let body_at = message.head.len().saturating_sub(body_bytes);
     outgoing.head = large.unwrap_or_else(|| message.head.slice(body_at..)).into();
     outgoing.payloads = payloads;
-}
-
-/// Returns a message or an answer with its value converted by `convert`; `None` if that fails.
-pub(crate) fn converted(
-    message: &Message,
-    convert: impl Fn(&[u8]) -> Option<Vec<u8>>,
-) -> Option<Message> {
-    let rebuilt = |parts: &mut Parts, behind: &[u8]| {
-        let (large, payloads) = parts.cut(behind, message.payload.clone())?;
-        let mut outgoing = Outgoing::default();
-        (outgoing.head, outgoing.payloads) =
-            (convert(large.as_deref().unwrap_or(behind))?, payloads);
-        *parts = Parts::of(&outgoing);
-        Some(outgoing)
-    };
-    let (mut outgoing, head) = if message.kind == REPLY {
-        let (mut head, behind) = split::<ReplyHead>(&message.head)?;
-        (rebuilt(&mut head.parts, behind)?, encode(&head))
-    } else {
-        let (mut head, behind) = split::<MessageHead>(&message.head)?;
-        (rebuilt(&mut head.parts, behind)?, encode(&head))
-    };
-    Some(frame(message.kind, &head, &mut outgoing))
 }
 
 /// Decodes a frame that consists only of a head.

@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::carrier::{Carrier, Forwarded, InboundMessage};
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::wire::{CallId, PAYLOADS_PER_MESSAGE_MAX, Reading, Schema, named};
+use mobula_actors::wire::{CallId, PAYLOADS_PER_MESSAGE_MAX, Reading, Schema};
 use mobula_actors::{CallError, Payload, Why};
 use mobula_net::Lane;
 use serde::{Deserialize, Serialize};
 
 use crate::routing::Routing;
-use crate::routing::encodings::{for_earlier_release, takes_names};
 use crate::routing::frames::NAMED;
 use crate::routing::shapes::Heard;
 
@@ -79,16 +78,16 @@ impl Mail {
 
 impl Routing {
     /// Lets `hand_over` bring a batch of messages with names to `to`, and returns whether that has taken
-    /// them. Messages that such a node could not read are refused and removed.
+    /// them.
     pub(crate) async fn send_mail<F: Future<Output = Result<bool, CallError>>>(
         &self,
-        (to, actor): (NodeId, ActorId),
+        to: NodeId,
         schema: &Schema,
-        batch: &mut Vec<Forwarded>,
+        batch: &mut [Forwarded],
         hand_over: impl FnOnce(Mail) -> F,
     ) -> Result<bool, CallError> {
         let protocol = self.announce_mail(to, schema).await.map_err(CallError::Rejected)?;
-        let is_taken = hand_over(self.pack(protocol, (to, actor), schema, batch)).await?;
+        let is_taken = hand_over(self.pack(protocol, to, batch)).await?;
         for message in batch.iter_mut().filter(|_| is_taken) {
             message.outgoing.sent();
             self.handed_on(&message.outgoing.calls, to);
@@ -156,35 +155,20 @@ impl Routing {
         // Large messages use the other lane, where the shape must precede them as well.
         self.introduce(&link, Lane::Call, Some(schema), None)?;
         let number = self.introduce(&link, Lane::Bulk, Some(schema), None)?.number;
-        Ok(if takes_names(&link) { number | NAMED } else { number })
+        Ok(number | NAMED)
     }
 
-    fn pack(
-        &self,
-        protocol: u64,
-        (to, actor): (NodeId, ActorId),
-        schema: &Schema,
-        batch: &mut Vec<Forwarded>,
-    ) -> Mail {
-        let mut messages = Vec::new();
-        batch.retain_mut(|Forwarded { outgoing, deadline, .. }| {
-            let head = match protocol & NAMED {
-                0 => named::to_positional(&outgoing.head).map_err(for_earlier_release),
-                _ => Ok(outgoing.head.clone()),
-            };
+    fn pack(&self, protocol: u64, to: NodeId, batch: &[Forwarded]) -> Mail {
+        let pack = |Forwarded { outgoing, deadline, .. }: &Forwarded| {
             let calls = outgoing.calls.to_vec();
-            let head =
-                head.inspect_err(|why| self.refuse_waited(calls.clone(), actor, Some(schema), why));
-            let Ok(head) = head else { return false };
             for call in calls.iter().filter(|call| call.origin == self.peers.id) {
                 self.calls.sent(call.number, to);
             }
             let rest = deadline.map(|end| end.saturating_duration_since(Instant::now()));
             let rest_us = rest.map(|rest| u64::try_from(rest.as_micros()).unwrap_or(u64::MAX));
             let payloads = outgoing.payloads.iter().cloned().map(Payload).collect();
-            messages.push(Waited { rest_us, calls, head, payloads });
-            true
-        });
-        Mail { protocol, messages }
+            Waited { rest_us, calls, head: outgoing.head.clone(), payloads }
+        };
+        Mail { protocol, messages: batch.iter().map(pack).collect() }
     }
 }

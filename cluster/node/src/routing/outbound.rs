@@ -184,7 +184,7 @@ impl Carrier for Routing {
 
     fn drain(&self, to: &Address) {
         if let Ok((node, _)) = self.find(to) {
-            self.peers.tell(node, HostingMsg::drain(&self.peers, node, to.actor, None));
+            self.peers.tell(node, HostingMsg::Drain { actor: to.actor, epoch: None });
         }
     }
 }
@@ -321,8 +321,8 @@ impl Routing {
         }
         let proved =
             window.as_deref().zip(outgoing.schema).and_then(|(it, schema)| it.proved(schema));
-        let (target, with_names) = match proved {
-            Some(target) if !outgoing.is_named => (target, None),
+        let target = match proved {
+            Some(target) if !outgoing.is_named => target,
             _ => self.prepare(link, lane, outgoing, window.as_deref())?,
         };
         // A call is recorded as sent before it is sent, so that its answer finds it.
@@ -340,10 +340,6 @@ impl Routing {
         // A message to a module may concern any actor, as a request to end does.
         let order = if actor.number == 0 { Order::Strict } else { Order::PerActor(actor) };
         if let Err(why) = frames::push(link, (order, lane), (kind, target), &head, outgoing) {
-            // The next attempt may go to a node that takes names.
-            if let Some(head) = with_names {
-                outgoing.head = head;
-            }
             return Err(why_of(why));
         }
         outgoing.sent();

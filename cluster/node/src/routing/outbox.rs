@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use mobula_actors::Why;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::wire::{Outgoing, Schema, named};
+use mobula_actors::wire::{Outgoing, Schema};
 use mobula_net::{Lane, Link, Message};
 use parking_lot::Mutex;
 
@@ -17,7 +17,6 @@ use crate::members::peers::Table;
 use crate::routing::Routing;
 use crate::routing::calls::CALLS_MAX;
 use crate::routing::credit::CREDIT_START;
-use crate::routing::encodings::takes_names;
 use crate::routing::frames::{self, EncodedHead, MESSAGE, NAMED};
 use crate::routing::protocol::RoutingMsg;
 
@@ -138,14 +137,7 @@ impl Routing {
     pub(crate) async fn flush_outbox(&self) {
         let nodes: Vec<NodeId> = self.outbox.0.lock().keys().copied().collect();
         join_all(nodes.into_iter().map(|node| self.peers.open_link(node, FLUSH_TIMEOUT))).await;
-        let can_confirm =
-            |node: &NodeId| self.peers.link(*node).is_some_and(|link| takes_names(&link));
-        let modules = self
-            .peers
-            .linked()
-            .into_iter()
-            .filter(can_confirm)
-            .filter_map(|node| self.peers.module(node));
+        let modules = self.peers.linked().into_iter().filter_map(|node| self.peers.module(node));
         join_all(modules.map(|module| async move {
             module.call(|read| RoutingMsg::Flush { read }).timeout(CONFIRM_TIMEOUT).await
         }))
@@ -154,12 +146,6 @@ impl Routing {
 
     fn release(&self, link: &Link, frame: Frame) {
         let Frame { lane, mut message, cast } = frame;
-        if message.target & NAMED != 0 && !takes_names(link) {
-            match frames::converted(&message, |value| named::to_positional(value).ok()) {
-                Some(by_position) => message = by_position,
-                None => return self.refuse_unsent(message),
-            }
-        }
         let Some((actor, schema)) = cast else {
             if let Err(refused) = link.push(lane, message) {
                 self.push_later(link.clone(), lane, refused);

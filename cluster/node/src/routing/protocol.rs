@@ -29,7 +29,6 @@ pub(crate) enum RoutingMsg {
     /// Is answered when the receiver has read all that the sender has put on the call lane before.
     Flush { read: Reply<()> },
     /// The sender is about to leave, and other nodes continue its trees, whose children have these origins.
-    /// Earlier releases do not know this.
     HandOver { origins: Vec<u64> },
 }
 

@@ -9,9 +9,8 @@ use mobula_net::{self, Lane, Link, Message};
 
 use crate::routing::Routing;
 use crate::routing::credit::SendWindow;
-use crate::routing::encodings::takes_names;
 use crate::routing::frames::{self, FITS, FitsHead, NAMED, SHAPE, ShapeHead};
-use crate::routing::shapes::{Own, SHAPES, Standing, Verdict};
+use crate::routing::shapes::{Own, SHAPES, Verdict};
 
 /// How the messages of a protocol are sent over one connection.
 #[derive(Default)]
@@ -32,26 +31,23 @@ impl Routing {
         schema: Option<&Schema>,
         window: Option<&SendWindow>,
     ) -> Result<Introduced, Why> {
-        let Some(schema) = schema.filter(|_| link.terms().features & SHAPES != 0) else {
-            return Ok(Introduced::default());
-        };
+        // An observer sends nothing but its queries, which never change their form.
+        if link.terms().features & SHAPES == 0 {
+            return Ok(Introduced { number: 0, is_proved: true });
+        }
+        let Some(schema) = schema else { return Ok(Introduced::default()) };
         let own = self.shapes.own(schema, &self.peers.system);
-        if let Some(why) = own.doubt().filter(|_| !takes_names(link)) {
-            return Err(Why::Incompatible(why));
-        }
         // Only a shape on the same lane as the message is certain to arrive before it.
-        let say = || link.push(lane, shape_frame(&own, link)).map_err(|refused| refused.why);
-        match self.shapes.introduce(link.node(), &own, lane == Lane::Bulk, say) {
-            Ok(Standing::Said) => Ok(Introduced { number: own.number.into(), is_proved: false }),
-            Ok(Standing::Fits) => {
-                let number = if takes_names(link) { own.number.into() } else { 0 };
-                window.inspect(|window| window.prove(schema, number));
-                Ok(Introduced { number, is_proved: true })
-            }
-            Ok(Standing::Misfits(why)) => Err(Why::Incompatible(why)),
-            Err(mobula_net::Why::Full) => Err(Why::Full),
+        let say = || match link.push(lane, shape_frame(&own)) {
+            Ok(()) => Ok(()),
+            Err(refused) if refused.why == mobula_net::Why::Full => Err(Why::Full),
             Err(_) => Err(Why::Unreachable),
+        };
+        let is_proved = self.shapes.introduce(link.node(), &own, lane == Lane::Bulk, say)?;
+        if let Some(window) = window.filter(|_| is_proved) {
+            window.prove(schema, own.number.into());
         }
+        Ok(Introduced { number: own.number.into(), is_proved })
     }
 
     /// Returns whether `node` has confirmed that it reads one of this node's protocols by position.
@@ -72,19 +68,12 @@ impl Routing {
         }
         let own = self.shapes.own(inbound.schema(), &self.peers.system);
         let judged = self.shapes.judge(from, number, &own, is_named);
-        match &judged.verdict {
-            _ if !judged.is_news => {}
-            Ok(Reading::Translated(_)) => tracing::info!(
-                target: "mobula::node", %from, protocol = own.name,
-                "the other node has more or fewer fields in its messages, so they are translated"
-            ),
-            verdict => {
-                let misfit = match verdict {
-                    Ok(Reading::Named) => Some("it needs names".to_owned()),
-                    verdict => verdict.as_ref().err().cloned(),
-                };
-                self.push_control(from, frames::bare(FITS, &FitsHead { number, misfit }));
-            }
+        if judged.is_news {
+            let misfit = match &judged.verdict {
+                Ok(Reading::Named) => Some("it needs names".to_owned()),
+                verdict => verdict.as_ref().err().cloned(),
+            };
+            self.push_control(from, frames::bare(FITS, &FitsHead { number, misfit }));
         }
         judged.verdict.inspect_err(|why| self.note_incompatible(from, why))
     }
@@ -121,27 +110,24 @@ impl Routing {
         if !behind.is_empty() {
             return None;
         }
-        self.shapes.said(link.node(), number, name, &message.payload, takes_names(link))
+        self.shapes.said(link.node(), number, name, &message.payload)
     }
 
     /// Handles the result of another node's comparison.
     pub(crate) fn compared(&self, link: &Link, message: &Message) -> Option<()> {
         let FitsHead { number, misfit } = frames::whole(message)?;
-        // A node that takes names reads the messages anyway.
-        if misfit.is_none() || !takes_names(link) {
-            self.shapes.answered(link.node(), number, misfit);
+        // Otherwise the messages keep their names.
+        if misfit.is_none() {
+            self.shapes.confirm(link.node(), number);
         }
         Some(())
     }
 }
 
-/// A node that takes names only needs to know whether it has the same type.
-fn shape_frame(own: &Own, link: &Link) -> Message {
+/// The receiver only needs to know whether it has the same type.
+fn shape_frame(own: &Own) -> Message {
     let head = ShapeHead { number: own.number, name: own.name.to_owned() };
-    let payload = match own.analysis.fingerprint {
-        _ if !takes_names(link) => own.analysis.shape.encode().into(),
-        Some(fingerprint) => Bytes::copy_from_slice(&fingerprint.to_le_bytes()),
-        None => Bytes::new(),
-    };
+    let payload = own.analysis.fingerprint.map(|it| Bytes::copy_from_slice(&it.to_le_bytes()));
+    let payload = payload.unwrap_or_default();
     Message { payload, ..frames::bare(SHAPE, &head) }
 }

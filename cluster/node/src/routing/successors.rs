@@ -162,10 +162,8 @@ impl Routing {
     /// Tells the connected nodes that the actors with these origins will get another home (HE-3).
     pub(crate) fn announce_hand_over(&self, origins: &BTreeSet<u64>) {
         for node in self.peers.linked() {
-            if !self.peers.is_earlier_release(node) {
-                let origins = origins.iter().copied().collect();
-                self.peers.tell(node, RoutingMsg::HandOver { origins });
-            }
+            let origins = origins.iter().copied().collect();
+            self.peers.tell(node, RoutingMsg::HandOver { origins });
         }
     }
 

@@ -240,9 +240,7 @@ impl Relay {
                 }
             },
         )?;
-        let mut users = groups.users(&self.group_name).await;
-        // Those have no topics.
-        users.retain(|node| !groups.peers.is_earlier_release(*node));
+        let users = groups.users(&self.group_name).await;
         let greetings = join_all(users.into_iter().map(|node| self.greet(node)));
         let (greeted, ()) = tokio::join!(greetings, self.hear_members());
         greeted.into_iter().collect()

@@ -18,7 +18,6 @@ use mobula_net::Verb;
 use parking_lot::Mutex;
 
 use crate::members::member::{Member, Standing};
-use crate::routing::encodings::takes_names;
 use crate::trees::Trees;
 use crate::trees::changes::{Change, Elements, described};
 use crate::trees::councils::CouncilId;
@@ -78,12 +77,6 @@ impl Trees {
             Ok(None) => {}
             Ok(Some(why)) => tracing::warn!(target: "mobula::node", tree = name, "{why}"),
             // The next root asks all nodes when it starts.
-            Err(_) if self.peers.is_earlier_release(root) => {
-                tracing::warn!(
-                    target: "mobula::node", tree = name,
-                    "the root of the tree is of an earlier release: it keeps its spec until that node is replaced"
-                )
-            }
             Err(error) => {
                 tracing::debug!(target: "mobula::node", tree = name, %error, "no root has heard of a spec yet")
             }
@@ -97,11 +90,10 @@ impl Trees {
         members.retain(|it| it.standing != Standing::Gone && !it.is_visitor());
         let answers =
             join_all(members.iter().map(|member| self.declaration_of(member, id, &current))).await;
-        let (mut declared, mut earlier, mut is_complete) = (Vec::new(), 0, true);
+        let (mut declared, mut is_complete) = (Vec::new(), true);
         for (member, answer) in members.iter().zip(answers) {
             match answer {
                 Answer::Spec(spec) => declared.push((member.node, spec)),
-                Answer::EarlierRelease => earlier += 1,
                 Answer::Abstains => {}
                 Answer::Silent => is_complete = false,
             }
@@ -119,7 +111,7 @@ impl Trees {
             .into_iter()
             .map(|(_, spec)| spec)
             .partition(|spec| has_children(spec) || !has_children(&current));
-        match judge(&current, &declared, earlier) {
+        match judge(&current, &declared) {
             Verdict::Unchanged if !empty.is_empty() => Verdict::Disputed(
                 "a spec without children does not replace one that has some: stop the tree to remove them all".into(),
             ),
@@ -142,10 +134,6 @@ impl Trees {
         };
         if link.may(Verb::Start).is_err() || link.may(Verb::End).is_err() {
             return Answer::Abstains;
-        }
-        if !takes_names(&link) {
-            let hosts = current.kinds().iter().any(|kind| member.kinds.contains(kind));
-            return if hosts { Answer::EarlierRelease } else { Answer::Abstains };
         }
         let Some(service) = self.peers.module(node) else { return Answer::Silent };
         match service
@@ -175,12 +163,10 @@ impl Trees {
 enum Answer {
     Spec(Arc<StoredSpec>),
     Abstains,
-    /// It may have declared the tree, and cannot be asked.
-    EarlierRelease,
     Silent,
 }
 
-fn judge(current: &StoredSpec, declared: &[Arc<StoredSpec>], earlier: usize) -> Verdict {
+fn judge(current: &StoredSpec, declared: &[Arc<StoredSpec>]) -> Verdict {
     // An order of elements that all nodes have is not one of chance.
     let elements = |id: &str| {
         let children = Vec::from_iter(declared.iter().filter_map(|spec| spec.child(id)));
@@ -193,7 +179,7 @@ fn judge(current: &StoredSpec, declared: &[Arc<StoredSpec>], earlier: usize) -> 
         return Verdict::Unchanged;
     };
     let agreeing = declared.iter().filter(|spec| next.changes(spec, elements).is_empty()).count();
-    let all = declared.len() + earlier;
+    let all = declared.len();
     if agreeing == all {
         return Verdict::Agreed(next.clone(), changes);
     }

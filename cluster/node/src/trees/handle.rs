@@ -78,7 +78,7 @@ impl ClusterTree {
             name: self.name.clone(),
             request: RootRequest::SpecDiffers(reply),
         };
-        // A root of an earlier release refuses this, and one that has just left has nothing more to say.
+        // A root that has just left has nothing more to say.
         Ok(TreeStatus { spec_differs: root.call(message).await.ok().flatten(), ..status })
     }
 

@@ -14,7 +14,7 @@ use crate::access::code::is_code_kind;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
 use crate::trees::root::SPEC;
-use crate::trees::stored_spec::{StoredChild, StoredSpec, decode_with_args, encode_with_args};
+use crate::trees::stored_spec::{StoredChild, StoredSpec, decode_with_args};
 
 /// The prefix of the keys under which the specs of added children are stored.
 const ADDED: &str = "added/";
@@ -92,10 +92,7 @@ impl Trees {
     pub(super) fn record_added(&self, id: &CouncilId, child: StoredChild) {
         let Some(at) = self.councils.read(id, Council::stamp) else { return };
         let key = spec_of(&child.id);
-        self.step_council(
-            id,
-            Input::Write(key, encode_with_args(Added { at, child }, Added::children)),
-        );
+        self.step_council(id, Input::Write(key, encoded(&Added { at, child })));
     }
 
     /// Removes the spec of an added child that has become part of the tree's spec.

@@ -68,7 +68,7 @@ impl StoredRoot {
     /// # Errors
     /// Describes the part that cannot leave this process.
     pub fn encode(&self, child: ChildParts) -> Result<Vec<u8>, String> {
-        Ok(self.placer.routing.args_for_all(StoredChild::of(&self.placer.trees, child)?.args))
+        Ok(StoredChild::of(&self.placer.trees, child)?.args)
     }
 
     /// Returns the seed for arguments that the node `by` has encoded.

@@ -48,7 +48,7 @@ impl StoredSpec {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        encode_with_args(self.clone(), |spec| &mut spec.parts.children)
+        encoded(self)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
@@ -179,20 +179,8 @@ impl StoredChild {
     }
 }
 
-/// Encodes a record that has children. Earlier releases read only its first part, so the arguments stand
-/// there by position, and follow once more with names.
-pub(super) fn encode_with_args<T: Serialize>(
-    mut record: T,
-    children: fn(&mut T) -> &mut [StoredChild],
-) -> Bytes {
-    let take_names = |child: &mut StoredChild| {
-        let positional = stored::by_position(&child.args).unwrap_or_else(|_| child.args.clone());
-        std::mem::replace(&mut child.args, positional)
-    };
-    let named = Vec::from_iter(children(&mut record).iter_mut().map(take_names));
-    encoded(&(record, named))
-}
-
+/// Decodes a record that has children. In one from a node of 0.4.0, their arguments stand by position, and
+/// follow once more with names.
 pub(super) fn decode_with_args<T: DeserializeOwned>(
     bytes: &[u8],
     children: fn(&mut T) -> &mut [StoredChild],

@@ -125,7 +125,7 @@ impl Asker {
         Ok(decode(&self.exchange(encode_unbounded(question)?.into()).await?)?)
     }
 
-    /// Asks one node after another, beginning with this one. A node of release 0.3.0 refuses the request.
+    /// Asks one node after another, beginning with this one.
     async fn exchange(&self, question: ByteBuf) -> Result<ByteBuf, WorkflowError> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let request = |reply| DurableMsg(Request::Ask { question: question.clone(), reply });

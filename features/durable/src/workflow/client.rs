@@ -251,14 +251,8 @@ impl Client {
         budget: Amounts,
     ) -> Result<Option<ByteBuf>, WorkflowError> {
         let start = Start::new(input, budget);
-        match request::call(&self.actor, |reply| FlowMsg::Start(start.clone(), reply)).await {
-            // A node of release 0.3.0 needs two requests.
-            Err(CallError::Rejected(Why::Incompatible(_))) => {
-                self.command(SentCommand::Start(start.clone())).await?;
-                Ok(self.input().await.ok().filter(|stored| *stored != start.input))
-            }
-            answer => answer.map_err(WorkflowError::Call)?,
-        }
+        let started = request::call(&self.actor, |reply| FlowMsg::Start(start.clone(), reply));
+        started.await.map_err(WorkflowError::Call)?
     }
 
     pub(crate) async fn info(&self) -> Result<WorkflowInfo, WorkflowError> {

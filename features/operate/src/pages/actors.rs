@@ -32,10 +32,7 @@ pub(super) async fn page(survey: &Survey<'_>, params: &Params) -> Page {
         column.style = (by == order).then_some(Style::Sorted);
     }
     let (kinds, other_view) = if params.search == EVERY_ACTOR {
-        (
-            kinds(survey.rows_if_known(Query::AllKinds).await),
-            Cell::new("Only yours").link("", "search", ""),
-        )
+        (kinds(survey.rows(Query::AllKinds).await), Cell::new("Only yours").link("", "search", ""))
     } else {
         (
             kinds(survey.rows(Query::Kinds).await),

@@ -23,8 +23,8 @@ struct Row<'a> {
 /// Returns `None` if neither an extension nor the log knows this name.
 pub(crate) async fn page(survey: &Survey<'_>, params: &Params, name: &str) -> Option<Page> {
     let (listed, details, timeline, log) = tokio::join!(
-        survey.rows_if_known(Query::Entry(name.into())),
-        survey.rows_if_known(Query::Details(name.into())),
+        survey.rows(Query::Entry(name.into())),
+        survey.rows(Query::Details(name.into())),
         timeline::section(survey, NameFilter::Exactly(name.into())),
         logs::of_owner(survey, params, name),
     );

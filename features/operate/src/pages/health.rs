@@ -61,7 +61,7 @@ fn node_problems(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]) -> Vec<Ce
 /// Returns one problem for each name that a table of an extension has with a warning: first those that
 /// last, and then the latest.
 async fn service_problems(survey: &Survey<'_>) -> Vec<Cell> {
-    let mut reported = survey.rows_if_known::<Problem>(Query::Problems).await;
+    let mut reported = survey.rows::<Problem>(Query::Problems).await;
     reported.sort_by_key(|(_, problem)| problem.time.map(Reverse));
     let mut seen = BTreeSet::new();
     let problems = reported.into_iter().map(|(_, problem)| problem);

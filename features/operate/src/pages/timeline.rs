@@ -25,7 +25,7 @@ struct Placed {
 
 /// Returns `None` if no node has run a task that matches.
 pub(super) async fn section(survey: &Survey<'_>, filter: NameFilter) -> Option<Section> {
-    let bars = survey.rows_if_known::<TimelineBar>(Query::Timeline(filter)).await;
+    let bars = survey.rows::<TimelineBar>(Query::Timeline(filter)).await;
     layout(bars.into_iter().map(|(node, bar)| (survey.name(node), bar)), now_us())
 }
 

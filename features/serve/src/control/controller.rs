@@ -65,7 +65,6 @@ pub(crate) struct Controller<M> {
 enum End {
     /// The service was told to stop, or its node has stopped.
     Stopped(Option<Confirmation>),
-    HandedOver,
     NameLost,
 }
 
@@ -121,11 +120,7 @@ impl<M: Protocol> Controller<M> {
         }
         *self.balancer.listing.lock() = Listing::default();
         match end {
-            End::HandedOver => {
-                let unused = self.deployments[STABLE].unused(&self.followers);
-                home.resign(self.balancer.pools[STABLE].actors(), unused);
-            }
-            End::NameLost => home.resign(Vec::new(), Vec::new()),
+            End::NameLost => home.resign(),
             End::Stopped(confirmation) => {
                 self.balancer.close();
                 drop(self);
@@ -138,7 +133,7 @@ impl<M: Protocol> Controller<M> {
     }
 
     async fn work(&mut self, orders: &mut Orders) -> End {
-        while !self.must_hand_over() {
+        loop {
             let (change, confirmation) = tokio::select! {
                 Some(order) = orders.recv() => order,
                 () = self.handle_next() => continue,
@@ -154,9 +149,6 @@ impl<M: Protocol> Controller<M> {
             self.publish();
             confirmation.send(result);
         }
-        // This starts nothing, so it cannot fail.
-        let _ = self.discard().await;
-        End::HandedOver
     }
 
     async fn make(&mut self, change: Change) -> Result<(), ServiceError> {
@@ -296,7 +288,7 @@ impl<M: Protocol> Controller<M> {
             ReportMsg::Report(report, reply) => reply.send(self.exchange(report)),
             ReportMsg::Leave { follower } => self.followers.remove(follower),
             ReportMsg::StandBy(report, known, reply) => {
-                let roster = self.exchange(Report { revision: Some(known), ..report });
+                let roster = self.exchange(Report { revision: known, ..report });
                 let newer = self.record.as_ref().filter(|(revision, _)| *revision != known);
                 reply.send((roster, newer.cloned()));
             }

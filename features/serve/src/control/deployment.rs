@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{ActorRef, Exit, Protocol, SpawnBoxed};
+use mobula_actors::{Exit, Protocol, SpawnBoxed};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -144,13 +144,6 @@ impl<M: Protocol> Deployment<M> {
         let open = BTreeMap::from_iter(self.pool.in_use());
         let ids = self.ready.values().map(|replica| replica.actor.id());
         ids.map(|id| (id, open.get(&id).copied().unwrap_or(0))).collect()
-    }
-
-    /// Returns the retired replicas that have no open request, but have not been stopped yet.
-    pub(crate) fn unused(&self, followers: &Followers) -> Vec<ActorRef<M>> {
-        let here = BTreeMap::from_iter(self.pool.in_use());
-        let retired = self.draining.values().map(|(replica, _)| replica.actor.clone());
-        retired.filter(|it| !here.contains_key(&it.id()) && followers.open(it.id()) == 0).collect()
     }
 
     /// Describes all replicas, also those that start or stop.

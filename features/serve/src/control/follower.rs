@@ -23,8 +23,6 @@ use crate::limits::{SCALING_INTERVAL, TAKE_OVER_TIMEOUT};
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node that has no record of a service leaves the take-over to those that have one.
 pub(crate) const GIVE_WAY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Stands for the revision of a controller that has no records.
-const NO_REVISIONS: u64 = u64::MAX;
 
 /// Returns a balancer that follows the service until it is dropped.
 pub(crate) async fn follow<M: Protocol>(
@@ -54,8 +52,6 @@ pub(crate) struct Follower<M> {
     pub(crate) others: Vec<(u64, Option<NodeId>)>,
     /// The latest record of a controller, if this is a standby.
     pub(crate) record: Option<Record>,
-    /// Whether the latest controller is of 0.3.0 or earlier. The record is then that of another one.
-    pub(crate) has_released_controller: bool,
     /// The revision of the record; 0 until the present controller has sent one.
     revision: u64,
     id: u64,
@@ -76,7 +72,6 @@ impl<M: Protocol> Follower<M> {
             spec,
             others: Vec::new(),
             record: None,
-            has_released_controller: false,
             revision: 0,
             id: balancer.id,
             node: node.downgrade(),
@@ -159,46 +154,24 @@ impl<M: Protocol> Follower<M> {
         let stored = self.spec.as_ref().filter(|_| !is_leaving(&self.node)).map(|spec| spec.id);
         let follower = self.id;
         let report =
-            || Report { follower, demand, in_use: balancer.in_use(), stored, ..Report::default() };
-        let mut roster = None;
-        if stored.is_some() && self.revision != NO_REVISIONS {
-            roster = self.stand_by(&controller, report(), timeout).await?;
-        }
-        let roster = match roster {
-            Some(roster) => roster,
-            None => {
-                controller.call(|reply| ReportMsg::Report(report(), reply)).timeout(timeout).await?
-            }
+            Report { follower, demand, in_use: balancer.in_use(), stored, ..Report::default() };
+        let (roster, record) = if stored.is_some() {
+            let known = self.revision;
+            let call = controller.call(|reply| ReportMsg::StandBy(report, known, reply));
+            call.timeout(timeout).await?
+        } else {
+            let call = controller.call(|reply| ReportMsg::Report(report, reply));
+            (call.timeout(timeout).await?, None)
         };
-        (self.controller, self.missing_since) = (Some(controller), None);
-        self.apply(roster, balancer);
-        Ok(())
-    }
-
-    /// Reports, and stores the record. Returns `None` if the controller is too old for that.
-    async fn stand_by(
-        &mut self,
-        controller: &ActorRef<ReportMsg>,
-        report: Report,
-        timeout: Duration,
-    ) -> Result<Option<Roster>, CallError> {
-        let known = self.revision;
-        let call = controller.call(|reply| ReportMsg::StandBy(report, known, reply));
-        let (roster, newer) = match call.timeout(timeout).await {
-            Err(CallError::Rejected(Why::Incompatible(_))) => {
-                (self.has_released_controller, self.revision) = (true, NO_REVISIONS);
-                return Ok(None);
-            }
-            answer => answer?,
-        };
-        self.has_released_controller = false;
-        if let Some((revision, mut record)) = newer {
+        if let Some((revision, mut record)) = record {
             let kind = self.spec.as_ref().map(|spec| &spec.kind);
             // As for the spec in `apply`.
             record.canary.take_if(|canary| Some(&canary.kind) != kind);
             (self.revision, self.record) = (revision, Some(record));
         }
-        Ok(Some(roster))
+        (self.controller, self.missing_since) = (Some(controller), None);
+        self.apply(roster, balancer);
+        Ok(())
     }
 
     pub(crate) async fn look_up(&self) -> Result<ActorRef<ReportMsg>, ServiceError> {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{Actor, ActorRef, Group, OnPartition, Protocol};
+use mobula_actors::{Actor, ActorRef, Group, OnPartition, Protocol, SpawnBoxed};
 use mobula_node::{ClaimError, Node, Registration, Singleton, Standing, WeakNode, extension};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::control::reports::{Receiver, ReportMsg, qualified};
@@ -65,13 +66,13 @@ impl<M: Protocol> Home<M> {
         self.receiver.stop();
     }
 
-    /// Gives up the name to a controller that does not adopt, and stops the tree once that has replaced
-    /// `replicas`. It does not know the `unused` ones, and those that are no children have no supervisor.
-    pub(crate) fn resign(&self, replicas: Vec<ActorRef<M>>, unused: Vec<ActorRef<M>>) {
+    /// Stops the tree after another node has got the name, and leaves the replicas to that node.
+    pub(crate) fn resign(&self) {
         self.name.give_up();
-        let receiver = self.receiver.clone();
-        self.tree.clone().stop_after(replicas, move || {
-            unused.iter().for_each(ActorRef::stop);
+        self.tree.set_has_successor(true);
+        let (tree, receiver) = (self.tree.clone(), self.receiver.clone());
+        Handle::current().spawn_boxed(async move {
+            tree.stop().await;
             receiver.stop();
         });
     }

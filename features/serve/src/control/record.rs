@@ -15,8 +15,6 @@ pub(crate) const LABELS: [&str; 2] = ["replica", "canary"];
 pub(crate) struct Record {
     /// The node of the controller.
     pub(crate) root: NodeId,
-    /// The standby that keeps the replicas running if a node of an earlier release takes over.
-    pub(crate) guardian: Option<NodeId>,
     /// The least and the most replicas.
     pub(crate) range: (usize, usize),
     pub(crate) canary: Option<StoredSpec>,

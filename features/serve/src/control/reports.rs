@@ -31,8 +31,7 @@ pub(crate) enum ReportMsg {
     Leave {
         follower: u64,
     },
-    /// The report of a standby that can adopt replicas, with the revision of its record. The answer has any
-    /// other revision. Controllers of 0.3.0 and earlier refuse this.
+    /// The report of a standby, with the revision of its record. The answer has any other revision.
     StandBy(Report, u64, Reply<(Roster, Option<(u64, Record)>)>),
 }
 protocol!(ReportMsg = "mobula.serve.reports/2", cold);
@@ -49,9 +48,9 @@ pub(crate) struct Report {
     pub(crate) in_use: BTreeMap<ActorId, usize>,
     /// The id of the spec that it has, if it is a standby that can take over.
     pub(crate) stored: Option<u64>,
-    /// The revision of its record, if it can adopt replicas.
+    /// The revision of its record, if it is a standby.
     #[serde(skip)]
-    pub(crate) revision: Option<u64>,
+    pub(crate) revision: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -110,14 +109,9 @@ impl Followers {
         }
     }
 
-    /// Returns the id of the spec that each standby has.
-    pub(crate) fn standbys(&self) -> impl Iterator<Item = u64> {
-        self.reports().filter_map(|report| report.stored)
-    }
-
-    /// Returns the reports of the standbys that would adopt the replicas.
-    pub(crate) fn heirs(&self) -> impl Iterator<Item = &Report> {
-        self.reports().filter(|report| report.stored.is_some() && report.revision.is_some())
+    /// Returns the reports of the standbys.
+    pub(crate) fn standbys(&self) -> impl Iterator<Item = &Report> {
+        self.reports().filter(|report| report.stored.is_some())
     }
 
     pub(crate) fn remove(&mut self, follower: u64) {

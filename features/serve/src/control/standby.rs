@@ -3,9 +3,6 @@
 //! Of the nodes that start the service, the one that gets its name runs the controller. The others
 //! follow it, and store its spec and its record. When the name becomes free, one of them claims it, and its
 //! tree adopts the replicas that still run.
-//!
-//! Nodes of 0.3.0 and earlier neither adopt replicas nor leave theirs for adoption. Their replicas are used
-//! until they have been replaced.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +12,7 @@ use mobula_actors::{NameError, OnPartition, Protocol, SpawnBoxed};
 use mobula_node::{Node, WeakNode};
 use tokio::runtime::Handle;
 
-use crate::balance::{Balancer, STABLE};
+use crate::balance::Balancer;
 use crate::control::controller::Controller;
 use crate::control::follower::{Contact, Follower};
 use crate::control::home::{is_gone, is_leaving};
@@ -111,7 +108,6 @@ impl<M: Protocol> Standby<M> {
                         return Some(controller);
                     }
                 }
-                Contact::Registered if self.follower.has_released_controller => self.guard().await,
                 _ => {}
             }
         }
@@ -119,12 +115,11 @@ impl<M: Protocol> Standby<M> {
 
     async fn try_take_over(&self) -> Option<Controller<M>> {
         // Without a record, this node would end all replicas.
-        if self.follower.record.is_none() && !self.follower.has_released_controller {
+        if self.follower.record.is_none() {
             self.follower.give_way().await;
         }
         let node = self.node.upgrade()?;
-        let record =
-            self.follower.record.as_ref().filter(|_| !self.follower.has_released_controller);
+        let record = self.follower.record.as_ref();
         match self.claim(&node, record).await {
             Ok(mut controller) => {
                 controller.take_over(&node, record, &self.follower.others);
@@ -153,7 +148,7 @@ impl<M: Protocol> Standby<M> {
                 tree.stop().await;
             }
             if let Some(record) = record {
-                // If it stays, its replicas are used and replaced like those of an earlier release.
+                // If it stays, its replicas are used until they have been replaced.
                 let _ = tokio::time::timeout(LEAVE_TIMEOUT, departure(node, record.root)).await;
             }
             let replicas = record.map(|record| record.children(|_, _| true)).unwrap_or_default();
@@ -161,25 +156,6 @@ impl<M: Protocol> Standby<M> {
         };
         Controller::new(node, self.balancer.clone(), scaling, self.on_partition, Some(spec), tree)
             .await
-    }
-
-    /// Keeps the replicas of the last controller running until its successor, which cannot adopt them, has
-    /// replaced them. They would otherwise end as orphans, perhaps before the new ones have loaded.
-    async fn guard(&mut self) {
-        let (Some(node), Some(spec)) = (self.node.upgrade(), &self.follower.spec) else { return };
-        let record = self.follower.record.take_if(|record| is_gone(&node, record.root));
-        let Some(record) = record.filter(|record| record.guardian == node.id()) else { return };
-        let replicas = record.children(|pool, replica| pool == STABLE && !replica.is_retiring);
-        let (service, ids) = (&self.balancer.name, Vec::from_iter(replicas.keys().cloned()));
-        match ReplicaTree::on_cluster(&node, service, &spec.version(), replicas).await {
-            Ok(tree) => {
-                let adopted = ids.iter().filter_map(|id| tree.supervisor.child::<M>(id)).collect();
-                self.tree.insert(Arc::new(tree)).clone().stop_after(adopted, || {});
-            }
-            Err(error) => {
-                tracing::warn!(target: "mobula::serve", service, %error, "cannot keep the old replicas");
-            }
-        }
     }
 }
 

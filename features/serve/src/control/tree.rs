@@ -13,17 +13,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::spawner::{Child, Notice, Order, Request, Spawner, Started};
-use mobula_actors::{ActorRef, Control, Exit, Protocol, SpawnBoxed, SpawnError};
+use mobula_actors::{Control, Exit, SpawnError};
 use mobula_node::extension::StoredRoot;
 use mobula_node::{Node, STOP_TIMEOUT};
 use mobula_supervision::{Strategy, SuperviseError, Supervisor, Tree};
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 
 use crate::control::version::Version;
 use crate::error::ServiceError;
-use crate::limits::DRAIN_TIMEOUT;
 
 pub(crate) struct ReplicaTree {
     pub(crate) supervisor: Tree,
@@ -99,25 +96,6 @@ impl ReplicaTree {
         self.supervisor.stop(STOP_TIMEOUT).await;
         let mut root = self.root.lock();
         root.take().iter().for_each(StoredRoot::release);
-    }
-
-    /// Keeps the tree until a controller that cannot adopt `replicas` has replaced them. Then stops it, and
-    /// calls `afterwards`.
-    pub(crate) fn stop_after<M: Protocol>(
-        self: Arc<Self>,
-        replicas: Vec<ActorRef<M>>,
-        afterwards: impl FnOnce() + Send + 'static,
-    ) {
-        self.set_has_successor(true);
-        Handle::current().spawn_boxed(async move {
-            tokio::select! {
-                // Replicas that remain after the timeout end with the supervisor.
-                _ = tokio::time::timeout(DRAIN_TIMEOUT, all_ended(replicas)) => {}
-                _ = self.supervisor.wait() => {}
-            }
-            self.stop().await;
-            afterwards();
-        });
     }
 }
 
@@ -225,14 +203,5 @@ fn refusal(error: SuperviseError) -> ServiceError {
         SuperviseError::Name(error) => ServiceError::Name(error),
         // With these specs, only a node that is stopping has another reason.
         _ => ServiceError::Stopped,
-    }
-}
-
-async fn all_ended<M: Protocol>(actors: Vec<ActorRef<M>>) {
-    for actor in actors {
-        let (running, ended) = oneshot::channel::<()>();
-        actor.on_down(Box::new(move |_| drop(running)));
-        // The closed channel is the signal.
-        let _ = ended.await;
     }
 }

@@ -182,11 +182,6 @@ async fn deliver(node: &Node, name: &str, order: Order) -> Result<String, Fault>
         match call.timeout(DEADLINE_MAX).await {
             Ok(Some(Err(why))) if why == unknown && controller.is_none() => unaware.extend(host),
             Ok(Some(outcome)) => return outcome.map_err(Fault::new),
-            Err(CallError::Rejected(Why::Incompatible(_))) if matches!(order, Order::Scale(..)) => {
-                return Err(Fault::new(format!(
-                    "the node that controls {name} is too old to scale it: upgrade that node first"
-                )));
-            }
             Err(error @ CallError::Rejected(Why::Denied(_) | Why::Incompatible(_))) => {
                 return Err(error.into());
             }

@@ -23,12 +23,6 @@ protocol!(StreamsMsg = "mobula.streams/1", cold);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// What earlier releases send in place of `StartSite`.
-    Start {
-        plan: released::Plan,
-        site: usize,
-        reply: Reply<Result<ActorRef<SiteMsg>, String>>,
-    },
     /// The coordinator has left, so that another node can take over.
     Released,
     Status(Answer<released::Status>),

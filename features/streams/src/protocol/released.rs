@@ -1,36 +1,14 @@
-//! The types that release 0.3.0 has in this protocol. Its nodes refuse every message of a protocol in which
-//! one type has another shape, so these must stay as they are.
+//! The form in which nodes of 0.4.0 send and read the status of a stream.
 
 use serde::{Deserialize, Serialize};
 
-use crate::batch::Cause;
-use crate::site::letters::ReaderPlan;
 use crate::status::{self, PartitionStatus, SetAside, StageStatus, StreamState};
 use crate::time::Millis;
-
-/// No node sends this to one of a later release, since their definitions have other labels.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Plan {
-    stream: String,
-    created_at: Millis,
-    readers: Vec<ReaderPlan>,
-    workers: Vec<usize>,
-    watermark: Millis,
-    skipped: Vec<Stamp>,
-}
 
 /// A status that is [packed](status::StreamStatus::packed).
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Status(#[serde(with = "StreamStatus")] pub(crate) status::StreamStatus);
-
-#[derive(Debug, Serialize, Deserialize)]
-struct Stamp {
-    time: Millis,
-    cause: Cause,
-    offset: u64,
-    path: Vec<u8>,
-}
 
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "status::StreamStatus", rename = "StreamStatus")]

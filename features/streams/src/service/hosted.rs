@@ -94,7 +94,6 @@ impl Hosted {
 
     pub(super) async fn answer(&self, node: &WeakNode, request: Request) {
         match request {
-            Request::Start { reply, .. } => reply.send(Err("it has a later release".into())),
             Request::StartSite { plan, site, reply } => {
                 reply.send(
                     self.start_site(node, plan, site).await.map_err(|fault| fault.to_string()),

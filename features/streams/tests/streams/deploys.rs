@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use mobula_actors::wire::{Schema, Shape};
-use mobula_actors::{Engine, Fault};
+use mobula_actors::Fault;
 use mobula_streams::StreamState::Stuck;
-use mobula_streams::{Effect, Sink, Stream, StreamActor, StreamContext, Streams, StreamsNode};
+use mobula_streams::{Effect, Sink, Stream, StreamActor, StreamContext, StreamsNode};
 use serde::{Deserialize, Serialize};
 use tempfile::tempdir;
 
@@ -192,16 +191,4 @@ async fn a_stream_that_is_created_again_has_other_keys_for_its_effects() {
         finish(tempdir().unwrap().path(), totals(sales(&topic)).write(sink)).await;
     }
     assert_ne!(keys.recv().unwrap(), keys.recv().unwrap());
-}
-
-/// Nodes of 0.3.0 refuse every request if one type has another shape. The fixture fits theirs.
-#[tokio::test]
-async fn the_protocol_of_streams_fits_its_recorded_shape() {
-    let shape = Schema::of::<<Streams as mobula_node::Extension>::Msg>()
-        .shape(&Engine::new(1, tokio::runtime::Handle::current()));
-    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/protocol-1.bin");
-    if std::env::var_os("MOBULA_WRITE_FIXTURE").is_some() {
-        std::fs::write(fixture, shape.encode()).unwrap();
-    }
-    shape.fit(&Shape::decode(&std::fs::read(fixture).unwrap()).unwrap()).unwrap();
 }

@@ -8,7 +8,6 @@
 
 use std::sync::Arc;
 
-use mobula_node::keys::is_earlier_release;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::Owner;
@@ -66,9 +65,7 @@ impl UnsentOffer {
         slot: &Arc<ScheduleSlot>,
     ) {
         let is_at_home = plan.class.preferred.is_none_or(|preferred| preferred == lease.node);
-        // The worker of an earlier release would report the offer as a failed task.
-        let is_old = owner.node.upgrade().is_none_or(|node| is_earlier_release(&node, lease.node));
-        if is_old || !is_at_home || plan.class.demand.spread.is_some() {
+        if !is_at_home || plan.class.demand.spread.is_some() {
             return;
         }
         let Ok(values) = owner.values(&mut self.inputs).await else { return };

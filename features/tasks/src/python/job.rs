@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use mobula_actors::{Actor, ActorRef, CallError, Context, DEADLINE_MAX, Fault, SpawnBoxed, Why};
+use mobula_actors::{Actor, ActorRef, CallError, Context, DEADLINE_MAX, Fault, SpawnBoxed};
 use mobula_environments::{Environment, PackOptions, Python, Recipe};
 use mobula_node::Node;
 use parking_lot::Mutex;
@@ -107,12 +107,9 @@ impl Jobs {
     }
 }
 
-/// Asks a job for its environment. The driver of an earlier release has none.
+/// Asks a job for its environment.
 pub(crate) async fn environment_of(job: &ActorRef<JobMsg>) -> Result<Environment, CallError> {
-    match job.call(JobMsg::Environment).timeout(READ_TIMEOUT).await {
-        Err(CallError::Rejected(Why::Incompatible(_))) => Ok(Environment::default()),
-        answer => answer,
-    }
+    job.call(JobMsg::Environment).timeout(READ_TIMEOUT).await
 }
 
 impl Actor for Variant {

@@ -142,7 +142,7 @@ impl Objects {
 
 /// The reader's side.
 impl Objects {
-    /// Waits until the owner names a source. If it fails to, as older releases do, it is the source.
+    /// Waits until the owner names a source. If it fails to, it is the source.
     pub(crate) async fn source_of(&self, object: &Address) -> Source {
         let owner = object.id.owner;
         let Some(service) = self.peers.module(owner).filter(|_| self.is_broadcast(object)) else {

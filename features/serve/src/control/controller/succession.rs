@@ -75,20 +75,14 @@ impl<M: Protocol> Controller<M> {
         self.home.set_delays_drain(self.has_standby() && !self.may_leave(root));
     }
 
-    /// Whether this node is leaving, and all standbys are of a release that cannot adopt. One of them then has
-    /// to start its own replicas while those of this node still run.
-    pub(super) fn must_hand_over(&self) -> bool {
-        self.is_leaving && self.has_standby() && !self.has_heir()
-    }
-
     /// Replaces the replicas on draining nodes, or else spreads them over the others.
     pub(super) fn move_replicas(&mut self) {
         self.is_leaving = self.spec.is_some() && is_leaving(&self.home.node);
         let used = BTreeSet::from_iter(self.deployments.iter().flat_map(Deployment::movable));
         let node = self.home.node.upgrade().filter(|_| !used.is_empty());
         let members = node.map(|node| node.members()).unwrap_or_default();
-        // Without an heir, replacements would end with this node too, or be replaced once more.
-        let is_left = |it: &&Member| Some(it.node) != self.home.here || self.has_heir();
+        // Without a standby, replacements would end with this node too, or be replaced once more.
+        let is_left = |it: &&Member| Some(it.node) != self.home.here || self.has_standby();
         let draining = members.iter().filter(|it| it.draining && used.contains(&it.node));
         let draining = BTreeSet::from_iter(draining.filter(is_left).map(|member| member.node));
         if draining.is_empty() {
@@ -122,10 +116,8 @@ impl<M: Protocol> Controller<M> {
 
     fn describe(&self, root: NodeId) -> Record {
         let number_of = |version: &Version| self.history.number(version);
-        let heirs = self.followers.heirs().filter_map(|report| report.node);
         Record {
             root,
-            guardian: heirs.filter(|node| *node != root).min(),
             range: self.deployments[STABLE].scaler.range(),
             canary: self.canary_spec.clone(),
             history: self.history.record(),
@@ -139,7 +131,7 @@ impl<M: Protocol> Controller<M> {
         let is_busy =
             |it: &Deployment<M>| it.rollout.is_growing() || it.movable().any(|node| node == here);
         self.is_leaving
-            && self.has_heir()
+            && self.has_standby()
             && !self.is_changing
             && !self.deployments.iter().any(is_busy)
             && self.is_replicated(self.revision())
@@ -147,12 +139,7 @@ impl<M: Protocol> Controller<M> {
 
     fn is_replicated(&self, revision: u64) -> bool {
         let Some(spec) = &self.spec else { return true };
-        self.followers.standbys().all(|stored| stored == spec.id)
-            && self.followers.heirs().all(|heir| heir.revision >= Some(revision))
-    }
-
-    fn has_heir(&self) -> bool {
-        self.spec.is_some() && self.followers.heirs().next().is_some()
+        self.followers.standbys().all(|it| it.stored == Some(spec.id) && it.revision >= revision)
     }
 
     fn revision(&self) -> u64 {

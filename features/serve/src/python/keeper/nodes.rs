@@ -35,8 +35,7 @@ pub(in crate::python) async fn services(node: &Node) -> Result<BTreeSet<String>,
     // Each of these has all detached services.
     if !lasting.is_empty() && !answers.iter().any(|(other, _)| lasting.contains(other)) {
         return Err(Fault::new(
-            "no node lists its services, which takes a release after 0.3.0 and the right `code`; \
-             `mobula top` shows them too",
+            "no node lists its services, which takes the right `code`; `mobula top` shows them too",
         ));
     }
     Ok(answers.into_iter().flat_map(|(_, names)| names).collect())
