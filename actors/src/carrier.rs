@@ -20,7 +20,7 @@ use crate::interchange::Interchange;
 pub use crate::monitor::{Monitor, OnDown};
 #[doc(hidden)]
 pub use crate::reference::keyed::{KeyAddress, KeyResolver, KeyRoute};
-use crate::wire::{CallId, Outgoing, Payloads, Schema};
+use crate::wire::{CallId, Outgoing, Payloads, Request, Schema};
 
 /// A boxed future.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -93,6 +93,20 @@ pub trait Carrier: Send + Sync + 'static {
     #[doc(hidden)]
     fn takes_names(&self) -> bool {
         false
+    }
+
+    /// Checks that the node `from` may send this request of one of Mobula's own protocols.
+    ///
+    /// # Errors
+    /// Returns the reason for the refusal.
+    #[doc(hidden)]
+    fn admit(
+        &self,
+        _from: NodeId,
+        _protocol: &'static str,
+        _request: &Request<'_>,
+    ) -> Result<(), fn() -> Why> {
+        Ok(())
     }
 
     /// Returns the address with the currently known location and home.

@@ -11,6 +11,7 @@
 //! - **W-3** If a message is dropped without being handled, its replies return `Rejected`. A reply
 //!   that another actor has forwarded returns `Unknown`, because its original message was handled.
 
+mod admission;
 mod analysis;
 mod decoding;
 #[doc(hidden)]
@@ -42,6 +43,9 @@ use smallvec::SmallVec;
 use crate::carrier::Carrier;
 use crate::engine::Engine;
 use crate::id::NodeId;
+pub(crate) use crate::wire::admission::admit;
+#[doc(hidden)]
+pub use crate::wire::admission::{Request, is_built_in};
 #[doc(hidden)]
 pub use crate::wire::analysis::Analysis;
 pub(crate) use crate::wire::analysis::{note_answer, sample};
@@ -124,6 +128,11 @@ pub trait Protocol: Wire {
     /// Whether the messages and their answers use a codec that all cold protocols share. It has the
     /// same bytes and compiles faster, but makes indirect calls for each number, text or element.
     const IS_COLD: bool = false;
+
+    /// The name under which a node's table of rights lists these messages, if they are Mobula's own.
+    #[doc(hidden)]
+    const LISTED_AS: Option<&'static str> =
+        if is_built_in(Self::NAME) { Some(Self::NAME) } else { None };
 }
 
 /// Gives a message type a stable name: `protocol!(CounterMsg = "shop.counter/1");`

@@ -20,7 +20,7 @@ use crate::observe::KindInfo;
 use crate::runtime::launch::launch_as;
 use crate::settings::Run;
 use crate::spawner::Order;
-use crate::wire::{Place, Protocol, Schema, decode_message};
+use crate::wire::{Place, Protocol, Schema, admit, decode_message};
 
 /// Handles the messages of one protocol, one at a time.
 pub trait Receive: Send + 'static {
@@ -76,8 +76,9 @@ fn boxed<M: Protocol>(
     carrier: &Arc<dyn Carrier>,
     inbox: InboundMessage<'_>,
 ) -> Result<Box<dyn Any + Send>, Why> {
-    let mut message = Box::new(None::<M>);
+    let (from, mut message) = (inbox.from, Box::new(None::<M>));
     decode_message(Place::of(&mut *message), M::NAME, to, carrier, inbox)?;
+    admit(&mut *message, from, carrier)?;
     Ok(message)
 }
 

@@ -10,7 +10,7 @@ use crate::error::Why;
 use crate::messages::deadline::DEADLINE_MAX;
 use crate::reference::ActorRef;
 use crate::runtime::clock::now;
-use crate::wire::{Mode, Outgoing, Place, Protocol, Schema, decode_message, encode_message};
+use crate::wire::{Mode, Outgoing, Place, Protocol, Schema, admit, decode_message, encode_message};
 
 /// The entry of an actor in the export table.
 pub(crate) struct ExportedCell<M>(pub(crate) Arc<Cell<M>>);
@@ -32,9 +32,10 @@ impl<M: Protocol> ExportedActor for ExportedCell<M> {
         inbox: InboundMessage<'_>,
         extra: usize,
     ) -> Result<(), Why> {
-        let InboundMessage { deadline, credit, .. } = inbox;
+        let InboundMessage { from, deadline, credit, .. } = inbox;
         let mut message = None::<M>;
         decode_message(Place::of(&mut message), M::NAME, self.0.id(), carrier, inbox)?;
+        admit(&mut message, from, carrier)?;
         let deadline_ms = self.0.remote_deadline_ms(deadline);
         let wrap = |message| Envelope { message, deadline_ms, credit };
         if span.is_none()

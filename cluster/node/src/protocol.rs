@@ -4,9 +4,9 @@
 //! it. This is an ordinary actor, so that deadlines, refusals and answers work as for every other
 //! actor. It runs on the system runtime and needs no credit.
 //!
-//! To add a message, add a variant to the protocol of its module, and its effect to `handle`. Then
-//! look at `right` and `check`: where one answer holds for all messages of a protocol, the compiler
-//! does not ask whether it holds for the new one.
+//! To add a message, add a variant to the protocol of its module, its effect to `handle`, and its right to
+//! the [table of requests](crate::access::requests). Then look at `check`: where one answer holds for all
+//! messages of a protocol, the compiler does not ask whether it holds for the new one.
 //!
 //! Invariants:
 //! - **NP-1** A module knows which node sent a message, regardless of the contents of the message.
@@ -20,13 +20,11 @@ use std::sync::{Arc, Weak};
 
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::{ActorRef, Protocol, Receive, SpawnBoxed, SpawnError, Why, wire};
+use mobula_actors::{ActorRef, Protocol, Receive, SpawnBoxed, SpawnError, Why};
 
 use crate::access::authority::Violation;
-use crate::access::rights;
 use crate::members::peers::{Peers, origin_of};
 use mobula_decisions::machine::Rng;
-use mobula_net::Verb;
 
 /// The protocol between the instances of a module on two nodes.
 pub(crate) trait NodeProtocol: Protocol {
@@ -37,10 +35,6 @@ pub(crate) trait NodeProtocol: Protocol {
     /// node to end at once: one-way messages, such as the end of a watched run, are not repeated.
     const WAITING_MAX: usize = 65_536;
 
-    /// The right that `from` needs to send this message. `None` for messages that follow from
-    /// something permitted earlier, and for messages that are answered with a refusal of their own.
-    fn right(&self, from: NodeId, module: &Self::Module) -> Option<Verb>;
-
     /// Checks whether a correct node can have sent this message (NP-2). A violation closes the
     /// connection.
     fn check(&self, from: NodeId, module: &Self::Module) -> Result<(), Violation>;
@@ -48,12 +42,6 @@ pub(crate) trait NodeProtocol: Protocol {
     /// Handles the message. The next message waits until this returns, so anything slow belongs in
     /// a task.
     fn handle(self, from: NodeId, module: Arc<Self::Module>) -> impl Future<Output = ()> + Send;
-
-    /// Drops a message whose sender lacks the right to it; callers receive the missing right
-    /// (NP-3).
-    fn refuse(self, _from: NodeId, missing: Verb, _module: &Self::Module) {
-        wire::discarding(rights::reason(missing), || drop(self));
-    }
 }
 
 /// Returns the well-known id of the actor that receives a protocol on `node`. The number 0 marks
@@ -84,12 +72,6 @@ impl<M: NodeProtocol> Receive for Receiver<M> {
             if !is_outdated {
                 peers.accuse(from, &violation);
             }
-            return ControlFlow::Continue(());
-        }
-        let missing = message.right(from, &module).filter(|right| !peers.grants(from, *right));
-        if let Some(missing) = missing {
-            note_missing_right(from, missing);
-            message.refuse(from, missing, &module);
             return ControlFlow::Continue(());
         }
         message.handle(from, module).await;
@@ -134,15 +116,7 @@ impl Peers {
     }
 }
 
-// A log line is much code, so these are not compiled again for each protocol.
-
-fn note_missing_right(from: NodeId, missing: Verb) {
-    tracing::debug!(
-        target: "mobula::node", %from, %missing,
-        "a request was dropped: the member lacks the right to it"
-    );
-}
-
+// A log line is much code, so this is not compiled again for each protocol.
 fn warn_unsent(node: NodeId, protocol: &str, why: &Why) {
     tracing::warn!(
         target: "mobula::node", %node, %why, protocol,

@@ -26,6 +26,7 @@ impl<A> From<Request> for KeyedMsg<A> {
 
 impl<A: Kind> Protocol for KeyedMsg<A> {
     const NAME: &'static str = A::NAME;
+    const LISTED_AS: Option<&'static str> = Some("mobula.keyed/1");
 }
 
 #[derive(Debug, Serialize, Deserialize)]

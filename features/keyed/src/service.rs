@@ -151,7 +151,7 @@ impl<A: Kind<Args = String>> Extension for Keyed<A> {
     type Status = KeyedStatus;
 
     fn right(_: &Self::Msg) -> Option<Verb> {
-        Some(Verb::Checkpoint)
+        None
     }
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {

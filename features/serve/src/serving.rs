@@ -95,7 +95,7 @@ impl mobula_node::Extension for Serving {
     type Status = ();
 
     fn right(_: &Movable) -> Option<Verb> {
-        Some(Verb::Start)
+        None
     }
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {

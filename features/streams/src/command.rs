@@ -111,7 +111,7 @@ fn request(
     effect: &str,
     ask: impl AsyncFnOnce(StreamRef) -> Result<(), StreamError>,
 ) -> Result<String, Box<dyn Error>> {
-    let builder = cluster.builder(Rights::of([Verb::Members, Verb::Message]))?.visitor();
+    let builder = cluster.builder(Rights::of([Verb::Members, Verb::Message, Verb::End]))?.visitor();
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let node = builder.start().await?;
         let result = if !learn_members(&node, JOIN_TIMEOUT).await {

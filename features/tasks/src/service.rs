@@ -137,7 +137,6 @@ impl Extension for TaskService {
     type Msg = TaskMsg;
     type Status = Vec<TaskStatus>;
 
-    /// A lookup is checked by its handler. Access to a task or a result takes its secret.
     fn right(_: &TaskMsg) -> Option<Verb> {
         None
     }

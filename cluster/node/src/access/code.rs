@@ -10,25 +10,19 @@
 
 use mobula_actors::Why;
 use mobula_actors::id::NodeId;
+use mobula_actors::wire::is_built_in;
 use mobula_net::Rights;
 
-const PREFIX: &str = "mobula.code.";
+use super::requests::{Guard, rows_of};
 
-/// The code protocols that were released without the prefix. Their names are part of the wire.
-const WITHOUT_PREFIX: [&str; 5] = [
-    "mobula.data.python/1",
-    "mobula.data.query/1",
-    "mobula.streams.worker/1",
-    "mobula.tasks.job/1",
-    "mobula.workflow.worker/1",
-];
+const PREFIX: &str = "mobula.code.";
 
 /// Python actors share their protocol with the tasks of Rust programs, so only their kind tells them apart.
 pub(crate) const LEASE_PROTOCOL: &str = "mobula.tasks.lease/1";
 
 /// Whether the messages or the answers of a protocol carry code, or drive a process that runs it.
 pub(crate) fn is_code_protocol(name: &str) -> bool {
-    name.starts_with(PREFIX) || WITHOUT_PREFIX.contains(&name)
+    is_built_in(name) && matches!(rows_of(name), [(_, Guard::Code, _)])
 }
 
 /// Whether actors of a kind run code that their starter has sent.

@@ -29,6 +29,8 @@ pub use self::internals::{
     prepare, reaches_majority, reclaim_cores, set_authority, started,
 };
 pub(crate) use self::running::Extensions;
+#[doc(hidden)]
+pub use crate::access::requests::{Effect, Guard, REQUESTS, Row};
 use crate::builder::NodeBuilder;
 pub use crate::builder::Prepare;
 use crate::check::{Description, Finding};
@@ -113,7 +115,7 @@ pub trait Extension: Send + Sync + 'static {
 
     /// Returns the right that another node needs to send this message, or `None` if every member
     /// may send it. A message whose sender lacks the right is not handled, and its callers get
-    /// `Rejected`.
+    /// `Rejected`. Mobula's own extensions return `None`, since the node has a table of their rights.
     fn right(message: &Self::Msg) -> Option<Verb>;
 
     /// Handles a message from another instance or from this one. `from` is the node that sent it,

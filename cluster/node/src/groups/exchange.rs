@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::carrier::{Address, Carrier, InboundMessage};
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::wire::PAYLOADS_PER_MESSAGE_MAX;
+use mobula_actors::wire::{PAYLOADS_PER_MESSAGE_MAX, is_built_in};
 use mobula_actors::{
     Group, GroupBroadcast, GroupCarrier, GroupError, GroupReplica, NameError, Payload, Protocol,
     SpawnBoxed,
@@ -26,7 +26,6 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, OnceCell, oneshot, watch};
 
-use crate::access::code::is_code_protocol;
 use crate::groups::protocol::GroupMsg;
 use crate::groups::rendezvous::Rendezvous;
 use crate::groups::roster::{Announced, Change, Cursor, Joined, Known, News};
@@ -437,8 +436,8 @@ impl Groups {
         if payloads.len() > PAYLOADS_PER_MESSAGE_MAX || on.len() > SPREAD_NODES_MAX {
             return;
         }
-        // The rights of its origin cannot be checked, and no part of Mobula sends code to a group.
-        if is_code_protocol(protocol) {
+        // The rights of its origin cannot be checked, and no part of Mobula sends its requests to a group.
+        if is_built_in(protocol) {
             return;
         }
         let replica = self.exchange.heard().replica(group);

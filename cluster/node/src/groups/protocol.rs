@@ -11,7 +11,6 @@ use crate::groups::exchange::GroupMessage;
 use crate::groups::exchange::Groups;
 use crate::groups::roster::{Cursor, News};
 use crate::protocol::NodeProtocol;
-use mobula_net::Verb;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum GroupMsg {
@@ -31,18 +30,6 @@ protocol!(GroupMsg = "mobula.groups/1");
 
 impl NodeProtocol for GroupMsg {
     type Module = Groups;
-
-    fn right(&self, from: NodeId, groups: &Groups) -> Option<Verb> {
-        match self {
-            Self::Changed { .. } => Some(Verb::Name),
-            Self::Since { .. } => Some(Verb::Find),
-            Self::Spread(_) => Some(Verb::Message),
-            // Needed both to announce members and to find them.
-            Self::Uses { .. } | Self::Subscribe { .. } => {
-                (!groups.peers.grants(from, Verb::Name)).then_some(Verb::Find)
-            }
-        }
-    }
 
     fn check(&self, from: NodeId, _: &Groups) -> Result<(), Violation> {
         match self {

@@ -99,25 +99,6 @@ pub(crate) enum Unreserved {
 impl NodeProtocol for HostingMsg {
     type Module = Hosting;
 
-    fn right(&self, from: NodeId, hosting: &Hosting) -> Option<Verb> {
-        match self {
-            // These are answered with a refusal of their own.
-            Self::Reserve { .. } | Self::Start(_) | Self::Probe { .. } | Self::Claim { .. } => None,
-            // A home may end the actors that it has started.
-            Self::End { epoch: None, actor, .. } | Self::Drain { epoch: None, actor } => {
-                (hosting.home_of(*actor) != Some(from)).then_some(Verb::End)
-            }
-            Self::Waited { .. } => Some(Verb::Message),
-            Self::Groups { .. } => Some(Verb::Name),
-            Self::End { epoch: Some(_), .. }
-            | Self::Drain { epoch: Some(_), .. }
-            | Self::Retire { .. }
-            | Self::Release { .. }
-            | Self::Renew { .. }
-            | Self::Forward { .. } => None,
-        }
-    }
-
     fn check(&self, from: NodeId, hosting: &Hosting) -> Result<(), Violation> {
         match self {
             Self::Reserve { reservation, actor, epoch, .. } => {
@@ -153,6 +134,10 @@ impl NodeProtocol for HostingMsg {
             Self::Start(order) => start(hosting, from, *order),
             // Other nodes cannot end the modules of this node.
             Self::End { actor, .. } | Self::Drain { actor, .. } if actor.number == 0 => {}
+            // A home may end the actors that it has started, and only a home names a run.
+            Self::End { actor, epoch: None, .. } | Self::Drain { actor, epoch: None }
+                if hosting.home_of(actor) != Some(from)
+                    && !hosting.peers.grants(from, Verb::End) => {}
             Self::Drain { actor, epoch } => hosting.drain_hosted(actor, epoch),
             Self::End { actor, epoch, exit, kill } => hosting.end_hosted(actor, epoch, exit, kill),
             Self::Retire { actor, epoch } => hosting.retire_hosted(actor, epoch),

@@ -12,7 +12,6 @@ use futures::future::join_all;
 use mobula_actors::id::NodeId;
 use mobula_actors::wire::Outgoing;
 use mobula_actors::{ActorRef, DEADLINE_DEFAULT, Reply, SpawnBoxed, Why, protocol};
-use mobula_net::Verb;
 use serde::{Deserialize, Serialize};
 
 use super::WAITING_MAX;
@@ -55,11 +54,6 @@ protocol!(KeyMsg = "mobula.keys/1", cold);
 
 impl NodeProtocol for KeyMsg {
     type Module = KindLists;
-
-    /// None of them changes anything.
-    fn right(&self, _: NodeId, _: &KindLists) -> Option<Verb> {
-        None
-    }
 
     fn check(&self, _: NodeId, _: &KindLists) -> Result<(), Violation> {
         Ok(())

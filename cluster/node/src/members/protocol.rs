@@ -11,7 +11,6 @@ use crate::members::member::Member;
 use crate::members::peers::Peers;
 use crate::members::samples::Sample;
 use crate::protocol::NodeProtocol;
-use mobula_net::Verb;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum MemberMsg {
@@ -29,14 +28,6 @@ protocol!(MemberMsg = "mobula.members/1", cold);
 
 impl NodeProtocol for MemberMsg {
     type Module = Peers;
-
-    fn right(&self, _: NodeId, _: &Peers) -> Option<Verb> {
-        match self {
-            Self::List { .. } => Some(Verb::Members),
-            // Gossip sends records to members without any right, too.
-            Self::Ping { .. } | Self::Section { .. } | Self::KeepAlive => None,
-        }
-    }
 
     fn check(&self, _: NodeId, _: &Peers) -> Result<(), Violation> {
         Ok(())

@@ -19,7 +19,7 @@ use crate::access::authority::Violation;
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
 use crate::protocol::NodeProtocol;
-use mobula_net::{Revocations, Verb};
+use mobula_net::Revocations;
 
 /// The messages with which two nodes compare their lists of revocations.
 #[derive(Serialize, Deserialize)]
@@ -32,13 +32,8 @@ pub(crate) enum RevocationMsg {
 
 protocol!(RevocationMsg = "mobula.revocations/1", cold);
 
-/// Every member may send revocations, since a list is accepted by its signature.
 impl NodeProtocol for RevocationMsg {
     type Module = RevocationSync;
-
-    fn right(&self, _: NodeId, _: &RevocationSync) -> Option<Verb> {
-        None
-    }
 
     fn check(&self, _: NodeId, _: &RevocationSync) -> Result<(), Violation> {
         Ok(())

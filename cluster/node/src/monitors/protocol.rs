@@ -29,13 +29,6 @@ protocol!(MonitorMsg = "mobula.monitors/1", cold);
 impl NodeProtocol for MonitorMsg {
     type Module = Monitors;
 
-    fn right(&self, _: NodeId, _: &Monitors) -> Option<Verb> {
-        match self {
-            Self::Watch { .. } => Some(Verb::Watch),
-            Self::Unwatch { .. } | Self::Fired { .. } | Self::Absent { .. } => None,
-        }
-    }
-
     fn check(&self, from: NodeId, monitors: &Monitors) -> Result<(), Violation> {
         match self {
             Self::Watch { watcher, .. } | Self::Unwatch { watcher, .. } => {
@@ -49,20 +42,17 @@ impl NodeProtocol for MonitorMsg {
         }
     }
 
-    async fn handle(self, _: NodeId, monitors: Arc<Monitors>) {
+    async fn handle(self, from: NodeId, monitors: Arc<Monitors>) {
         match self {
+            // The refusal is reported as the end of the watched run.
+            Self::Watch { actor, number, .. } if !monitors.peers.grants(from, Verb::Watch) => {
+                let exit = Exit::Denied(rights::denied(Verb::Watch).to_string());
+                monitors.tell_not_watched(from, actor, number, exit);
+            }
             Self::Watch { actor, watcher, number } => monitors.watch_for(actor, watcher, number),
             Self::Unwatch { watcher, number } => monitors.incoming.forget(watcher, number),
             Self::Fired { by, number, down } => monitors.watch_fired(by, number, down),
             Self::Absent { number } => monitors.watch_denied(number),
-        }
-    }
-
-    /// Refuses a watch by reporting the refusal as the end of the watched run.
-    fn refuse(self, from: NodeId, missing: Verb, monitors: &Monitors) {
-        if let Self::Watch { number, actor, .. } = self {
-            let exit = Exit::Denied(rights::denied(missing).to_string());
-            monitors.tell_not_watched(from, actor, number, exit);
         }
     }
 }

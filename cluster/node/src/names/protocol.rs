@@ -11,7 +11,6 @@ use crate::names::NameEnd;
 use crate::names::directory::{Entry, Refusal, Stamp};
 use crate::names::state::Names;
 use crate::protocol::NodeProtocol;
-use mobula_net::Verb;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum NameMsg {
@@ -33,14 +32,6 @@ protocol!(NameMsg = "mobula.names/1", cold);
 
 impl NodeProtocol for NameMsg {
     type Module = Names;
-
-    fn right(&self, _: NodeId, _: &Names) -> Option<Verb> {
-        match self {
-            Self::Claim { .. } | Self::Update { .. } => Some(Verb::Name),
-            Self::Find { .. } => Some(Verb::Find),
-            Self::Lost { .. } => None,
-        }
-    }
 
     fn check(&self, from: NodeId, names: &Names) -> Result<(), Violation> {
         match self {

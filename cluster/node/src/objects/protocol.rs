@@ -12,7 +12,6 @@ use crate::objects::broadcast::sources::Source;
 use crate::objects::pulls::{Begun, Order, Refusal};
 use crate::objects::shared_memory::Ticket;
 use crate::protocol::NodeProtocol;
-use mobula_net::Verb;
 use mobula_resources::store::{Address, HostId, ObjectId};
 
 #[derive(Serialize, Deserialize)]
@@ -51,10 +50,6 @@ pub(crate) struct Holding {
 /// Every message requires the right to objects (LE-3).
 impl NodeProtocol for ObjectMsg {
     type Module = Objects;
-
-    fn right(&self, _: NodeId, _: &Objects) -> Option<Verb> {
-        Some(Verb::Objects)
-    }
 
     fn check(&self, from: NodeId, _: &Objects) -> Result<(), Violation> {
         match self {

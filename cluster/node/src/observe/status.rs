@@ -32,7 +32,6 @@ use crate::protocol::{NodeProtocol, module_id};
 use crate::routing::frames::MessageHead;
 use crate::trees::lines::{TREE_LINES_MAX, TreeLine, line, silent};
 use mobula_decisions::placement::Capacity;
-use mobula_net::Verb;
 use mobula_resources::store::{ObjectInfo, Store, StoreUsage};
 
 /// How long a node waits for its supervisors to list their children.
@@ -139,10 +138,6 @@ impl NodeProtocol for StatusQuery {
     type Module = Cluster;
 
     const WAITING_MAX: usize = 64;
-
-    fn right(&self, _: NodeId, _: &Cluster) -> Option<Verb> {
-        Some(Verb::Members)
-    }
 
     fn check(&self, _: NodeId, _: &Cluster) -> Result<(), Violation> {
         Ok(())

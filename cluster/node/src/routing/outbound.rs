@@ -11,10 +11,11 @@ use mobula_actors::carrier::{
     Address, Answer, BoxFuture, CancelWatcher, Carrier, InboundMessage, Monitor,
 };
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::wire::{CallId, Outgoing};
+use mobula_actors::wire::{CallId, Outgoing, Request};
 use mobula_actors::{CallError, Down, Engine, Exit, Lost, Why};
 
 use crate::access::code::{is_code_protocol, receiver_denied};
+use crate::access::rights;
 use crate::hosting::protocol::HostingMsg;
 use crate::routing::Routing;
 use crate::routing::end;
@@ -140,6 +141,18 @@ impl Carrier for Routing {
                 self.push_surely(call.origin, Lane::Call, frames::bare(REPLY, &head));
             }
         }
+    }
+
+    fn admit(
+        &self,
+        from: NodeId,
+        protocol: &'static str,
+        request: &Request<'_>,
+    ) -> Result<(), fn() -> Why> {
+        if from == self.peers.id {
+            return Ok(());
+        }
+        rights::check(protocol, request, |verb| self.peers.grants(from, verb))
     }
 
     fn takes_names(&self) -> bool {

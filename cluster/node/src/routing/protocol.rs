@@ -10,7 +10,6 @@ use crate::access::authority::Violation;
 use crate::protocol::NodeProtocol;
 use crate::routing::Routing;
 use crate::routing::children::Located;
-use mobula_net::Verb;
 
 /// Messages about the locations and the runs of actors.
 #[derive(Serialize, Deserialize)]
@@ -36,15 +35,6 @@ protocol!(RoutingMsg = "mobula.routing/1", cold);
 
 impl NodeProtocol for RoutingMsg {
     type Module = Routing;
-
-    fn right(&self, _: NodeId, _: &Routing) -> Option<Verb> {
-        match self {
-            Self::Locate { .. } => Some(Verb::Locate),
-            Self::Checkpoint { .. } => Some(Verb::Checkpoint),
-            Self::Succeeded { .. } | Self::HandOver { .. } => Some(Verb::Start),
-            Self::Moved { .. } | Self::Ended { .. } | Self::Flush { .. } => None,
-        }
-    }
 
     fn check(&self, from: NodeId, routing: &Routing) -> Result<(), Violation> {
         match self {

@@ -10,16 +10,14 @@ use std::time::Duration;
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::{
-    ActorRef, Payload, Receive, Reply, SpawnBoxed, SpawnError, StreamSender, protocol, wire,
+    ActorRef, Payload, Receive, Reply, SpawnBoxed, SpawnError, StreamSender, protocol,
 };
-use mobula_net::Verb;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::hub::Topics;
 use super::intake::{Position, Positions, Receipt};
 use super::message::{Encoded, Message};
-use crate::access::rights;
 use crate::protocol::module_id;
 
 /// How long a relay waits for the answer of another.
@@ -107,9 +105,6 @@ impl Topics {
 
     fn welcome(self: Arc<Self>, from: NodeId, topic: String, reply: Reply<Position>) {
         let Some(groups) = self.groups.clone() else { return };
-        if !groups.peers.grants(from, Verb::Name) {
-            return wire::discarding(rights::reason(Verb::Name), || drop(reply));
-        }
         self.system.runtime().clone().spawn_boxed(async move {
             if !groups.catch_up(from).await {
                 return;

@@ -14,7 +14,6 @@ use crate::trees::councils::CouncilId;
 use crate::trees::orphans::Orphan;
 use crate::trees::requests::RootRequest;
 use mobula_decisions::council::Message;
-use mobula_net::Verb;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum TreeMsg {
@@ -42,19 +41,6 @@ protocol!(TreeMsg = "mobula.trees/1", cold);
 
 impl NodeProtocol for TreeMsg {
     type Module = Trees;
-
-    fn right(&self, _: NodeId, _: &Trees) -> Option<Verb> {
-        match self {
-            Self::Find { .. }
-            | Self::Claim { .. }
-            | Self::Orphans { .. }
-            | Self::Adopt { .. }
-            | Self::Declared { .. }
-            | Self::Declaration { .. }
-            | Self::Council { .. } => Some(Verb::Start),
-            Self::Root { request, .. } => Some(request.right()),
-        }
-    }
 
     fn check(&self, _: NodeId, _: &Trees) -> Result<(), Violation> {
         match self {

@@ -6,7 +6,6 @@ use mobula_actors::Reply;
 use mobula_actors::carrier::Address;
 use mobula_actors::id::NodeId;
 use mobula_decisions::council::Input;
-use mobula_net::Verb;
 use mobula_supervision::{ChildState, Tree};
 use serde::{Deserialize, Serialize};
 
@@ -37,16 +36,6 @@ pub(crate) enum RootRequest {
     Remove(String, Reply<()>),
     Stop(Duration, Reply<()>),
     SpecDiffers(Reply<Option<String>>),
-}
-
-impl RootRequest {
-    pub(crate) fn right(&self) -> Verb {
-        match self {
-            Self::Status(_) | Self::SpecDiffers(_) => Verb::Members,
-            Self::Child(..) => Verb::Find,
-            Self::Remove(..) | Self::Stop(..) => Verb::End,
-        }
-    }
 }
 
 impl Trees {

@@ -48,6 +48,8 @@ pub(crate) enum Input<M> {
 impl<M: Protocol> Protocol for Input<M> {
     const NAME: &'static str = M::NAME;
     const IS_COLD: bool = M::IS_COLD;
+    const LISTED_AS: Option<&'static str> =
+        if M::LISTED_AS.is_some() { M::LISTED_AS } else { Some("mobula.entity/1") };
 }
 
 /// An encoded message whose answer is encoded too, so that it can be stored.

@@ -262,11 +262,8 @@ impl Extension for Durable {
     type Msg = DurableMsg;
     type Status = DurableStatus;
 
-    fn right(message: &DurableMsg) -> Option<Verb> {
-        Some(match message.0 {
-            Request::Wake(_) | Request::Ask { .. } => Verb::Message,
-            Request::Child { .. } => Verb::Find,
-        })
+    fn right(_: &DurableMsg) -> Option<Verb> {
+        None
     }
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {

@@ -22,6 +22,7 @@ pub(super) struct Addressed<M> {
 impl<M: Protocol> Protocol for Addressed<M> {
     const NAME: &'static str = M::NAME;
     const IS_COLD: bool = M::IS_COLD;
+    const LISTED_AS: Option<&'static str> = M::LISTED_AS;
 }
 
 /// Returns a reference to a key whose hosts have `label` and receive `Received`. That type is either

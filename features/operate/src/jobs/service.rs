@@ -98,13 +98,8 @@ impl Extension for Jobs {
     type Msg = JobMsg;
     type Status = ();
 
-    fn right(message: &JobMsg) -> Option<Verb> {
-        match message {
-            JobMsg::Read(..) => Some(Verb::Members),
-            JobMsg::Cancel(..) => Some(Verb::End),
-            // The token stands in for a right.
-            JobMsg::Update(..) => None,
-        }
+    fn right(_: &JobMsg) -> Option<Verb> {
+        None
     }
 
     async fn handle(&self, _: NodeId, message: JobMsg) {

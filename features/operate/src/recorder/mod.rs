@@ -106,8 +106,8 @@ impl Extension for Recorder {
     type Msg = RecorderMsg;
     type Status = ();
 
-    fn right(message: &RecorderMsg) -> Option<Verb> {
-        matches!(message.0, Request::Query(..)).then_some(Verb::Members)
+    fn right(_: &RecorderMsg) -> Option<Verb> {
+        None
     }
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {

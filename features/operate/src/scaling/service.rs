@@ -91,11 +91,8 @@ impl Extension for Scaling {
     type Msg = ScalingMsg;
     type Status = ();
 
-    fn right(message: &ScalingMsg) -> Option<Verb> {
-        Some(match message {
-            ScalingMsg::Load(_) => Verb::Members,
-            ScalingMsg::Drain(_) => Verb::End,
-        })
+    fn right(_: &ScalingMsg) -> Option<Verb> {
+        None
     }
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {

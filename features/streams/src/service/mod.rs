@@ -23,7 +23,7 @@ pub use self::handle::{Reading, StreamRef, StreamsNode};
 use self::hosted::Hosted;
 use crate::define::Stream;
 use crate::graph::{check_name, repeated};
-use crate::protocol::{Request, StreamsMsg};
+use crate::protocol::StreamsMsg;
 use crate::status::StreamStatus;
 
 /// The streams that a node takes part in. Pass it to [`StreamsBuilder::streams`].
@@ -97,12 +97,8 @@ impl Extension for Streams {
     type Msg = StreamsMsg;
     type Status = Vec<StreamStatus>;
 
-    fn right(message: &StreamsMsg) -> Option<Verb> {
-        Some(if matches!(message.request, Request::Start { .. } | Request::StartSite { .. }) {
-            Verb::Start
-        } else {
-            Verb::Message
-        })
+    fn right(_: &StreamsMsg) -> Option<Verb> {
+        None
     }
 
     async fn start(&self, weak: &WeakNode) -> Result<(), Fault> {

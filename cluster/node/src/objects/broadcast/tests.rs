@@ -168,10 +168,6 @@ protocol!(OlderMsg = "mobula.objects/1");
 impl NodeProtocol for OlderMsg {
     type Module = Objects;
 
-    fn right(&self, _: NodeId, _: &Objects) -> Option<Verb> {
-        None
-    }
-
     fn check(&self, _: NodeId, _: &Objects) -> Result<(), Violation> {
         Ok(())
     }

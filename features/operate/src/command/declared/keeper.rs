@@ -81,7 +81,7 @@ impl Extension for Keeper {
     type Status = ();
 
     fn right(_: &Ask) -> Option<Verb> {
-        Some(Verb::Members)
+        None
     }
 
     async fn start(&self, weak: &WeakNode) -> Result<(), Fault> {
