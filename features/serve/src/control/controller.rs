@@ -5,7 +5,7 @@ mod succession;
 use std::sync::Arc;
 use std::time::Instant;
 
-use mobula_actors::{OnPartition, Protocol};
+use mobula_actors::{OnPartition, Protocol, Why, wire};
 use mobula_node::Node;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior};
@@ -24,6 +24,9 @@ use crate::control::version::{StoredSpec, Version};
 use crate::error::ServiceError;
 use crate::limits::SCALING_INTERVAL;
 use crate::service::check_range;
+
+const NO_STANDBY: &str = "this node may not start the replicas of the service, so it cannot stand by: \
+    admit it with the right `start` and their kind, which is `code` for Python and for sidecars";
 
 /// Starts a service that ends with this node.
 pub(crate) async fn start<M: Protocol>(
@@ -285,14 +288,24 @@ impl<M: Protocol> Controller<M> {
 
     fn answer(&mut self, message: ReportMsg) {
         match message {
-            ReportMsg::Report(report, reply) => reply.send(self.exchange(report)),
+            ReportMsg::Report(report, reply) => {
+                reply.send(self.exchange(Report { stored: None, ..report }));
+            }
             ReportMsg::Leave { follower } => self.followers.remove(follower),
+            ReportMsg::StandBy(report, _, reply) if !self.admits_standby(&report) => {
+                wire::discarding(|| Why::Denied(NO_STANDBY.into()), || drop(reply));
+            }
             ReportMsg::StandBy(report, known, reply) => {
                 let roster = self.exchange(Report { revision: known, ..report });
                 let newer = self.record.as_ref().filter(|(revision, _)| *revision != known);
                 reply.send((roster, newer.cloned()));
             }
         }
+    }
+
+    /// RP-1
+    fn admits_standby(&self, report: &Report) -> bool {
+        self.spec.as_ref().is_none_or(|spec| spec.may_be_started_by(report.node, &self.home.node))
     }
 
     fn exchange(&mut self, report: Report) -> Roster {
@@ -308,6 +321,7 @@ impl<M: Protocol> Controller<M> {
     fn roster(&self, report: &Report) -> Roster {
         let is_missing = |spec: &&StoredSpec| report.stored.is_some_and(|id| id != spec.id);
         Roster {
+            node: None,
             policy: self.balancer.policy(),
             replicas: self.deployments.each_ref().map(Deployment::roster),
             is_stopped: !self.balancer.pools[STABLE].is_open(),

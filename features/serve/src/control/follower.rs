@@ -23,6 +23,9 @@ use crate::limits::{SCALING_INTERVAL, TAKE_OVER_TIMEOUT};
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node that has no record of a service leaves the take-over to those that have one.
 pub(crate) const GIVE_WAY_TIMEOUT: Duration = Duration::from_secs(3);
+/// RP-1
+const NO_CONTROLLER: &str = "the node that holds the name of the service may not start its replicas here: \
+    admit that node with the right `start` and their kind, or stop it";
 
 /// Returns a balancer that follows the service until it is dropped.
 pub(crate) async fn follow<M: Protocol>(
@@ -41,6 +44,8 @@ pub(crate) enum Contact {
     /// The controller has answered, or is at least still registered.
     Registered,
     NoController,
+    /// This node or that of the controller lacks a right.
+    Denied(String),
     /// The service has been stopped on purpose.
     Stopped,
 }
@@ -95,6 +100,7 @@ impl<M: Protocol> Follower<M> {
                 self.close_if_lost(balancer);
                 Contact::NoController
             }
+            Err(ServiceError::Setting(why)) => Contact::Denied(why),
             _ => Contact::Registered,
         }
     }
@@ -141,7 +147,10 @@ impl<M: Protocol> Follower<M> {
         let controller = self.look_up().await?;
         self.revision = 0;
         let reported = self.report_to(controller, balancer, demand, timeout).await;
-        reported.map_err(|_| ServiceError::Stopped)
+        reported.map_err(|error| match error {
+            CallError::Rejected(Why::Denied(why)) => ServiceError::Setting(why.into()),
+            _ => ServiceError::Stopped,
+        })
     }
 
     async fn report_to(
@@ -163,6 +172,9 @@ impl<M: Protocol> Follower<M> {
             let call = controller.call(|reply| ReportMsg::Report(report, reply));
             (call.timeout(timeout).await?, None)
         };
+        if self.spec.as_ref().is_some_and(|it| !it.may_be_started_by(roster.node, &self.node)) {
+            return Err(CallError::Rejected(Why::Denied(NO_CONTROLLER.into())));
+        }
         if let Some((revision, mut record)) = record {
             let kind = self.spec.as_ref().map(|spec| &spec.kind);
             // As for the spec in `apply`.
@@ -191,7 +203,7 @@ impl<M: Protocol> Follower<M> {
         let nodes = iter::once(first).chain(iter::repeat(None));
         self.others = roster.balancers.into_iter().zip(nodes).collect();
         if let Some(newer) = roster.spec {
-            // Holding the name must not let a node start other kinds with the rights of this one.
+            // The controller was checked only for this kind (RP-1).
             self.spec = self.spec.take().filter(|own| own.kind == newer.kind).map(|_| newer);
         }
     }

@@ -1,4 +1,8 @@
 //! What other nodes tell the controller of a service, and what they learn from it.
+//!
+//! Invariant **RP-1**: a controller and a standby deal with each other only if each may start the kind of
+//! the replicas on the other's node. A standby starts its spec with its own rights, and the spec can contain
+//! code and secrets, whereas holding the name of a service or reporting to it takes hardly any right.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -55,6 +59,9 @@ pub(crate) struct Report {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Roster {
+    /// The node that has sent it.
+    #[serde(skip, default = "mobula_actors::wire::sender")]
+    pub(crate) node: Option<NodeId>,
     pub(crate) policy: Policy,
     /// The regular replicas and those of the canary, each with its open requests from other nodes.
     pub(crate) replicas: [Vec<(ActorId, usize)>; 2],

@@ -54,7 +54,10 @@ pub(crate) async fn start_or_join<M: Protocol>(
         }
         Err(taken @ ServiceError::Name(NameError::Taken(_))) => {
             // If the controller has just failed, the standby takes over.
-            let _ = standby.follower.join(&standby.balancer).await;
+            let joined = standby.follower.join(&standby.balancer).await;
+            if let Err(denied @ ServiceError::Setting(_)) = joined {
+                return Err(denied);
+            }
             if !standby.balancer.policy().is_on_cluster || standby.follower.spec.is_none() {
                 return Err(taken);
             }
@@ -107,6 +110,11 @@ impl<M: Protocol> Standby<M> {
                     if let Some(controller) = Box::pin(self.try_take_over()).await {
                         return Some(controller);
                     }
+                }
+                Contact::Denied(why) => {
+                    let service = &self.balancer.name;
+                    tracing::warn!(target: "mobula::serve", service, why, "cannot stand by");
+                    tokio::time::sleep(CLAIM_PAUSE).await;
                 }
                 _ => {}
             }

@@ -9,7 +9,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::spawner::{IntoSeed, Seed};
 use mobula_actors::{Actor, Restart, Settings, Spec};
 use mobula_node::limits::PREEMPTION_TIMEOUT;
-use mobula_node::{Member, Node, extension};
+use mobula_node::{Member, Node, WeakNode, extension};
 use serde::{Deserialize, Serialize};
 
 use crate::error::ServiceError;
@@ -134,6 +134,13 @@ impl<M> ReplicaSpec<M> {
 impl StoredSpec {
     pub(crate) fn version(&self) -> Version {
         Version::Stored(Arc::new(self.clone()))
+    }
+
+    /// Whether the sender of a report or of its answer may start such replicas here (RP-1). A message has
+    /// no sender if it has not left its node.
+    pub(crate) fn may_be_started_by(&self, sender: Option<NodeId>, here: &WeakNode) -> bool {
+        let is_granted = |peer| here.upgrade().is_some_and(|it| it.grants_start(peer, &self.kind));
+        sender.is_none_or(is_granted)
     }
 
     fn seed(&self, node: &Node) -> Result<Arc<dyn Seed>, String> {
