@@ -152,7 +152,9 @@ class Running:
         return False
 
     def _ask(self, action: Any, version: Version | None = None) -> Any:
-        request = {"name": self.name, "action": action, "command": version.command if version else []}
+        request = {"name": self.name, "action": action}
+        if version:
+            request.update(command=version.command, variables=version.variables)
         parcels = [version.pack(self._session)] if version else []
         try:
             return features.ask(self._session, "services", request, parcels, self._env)

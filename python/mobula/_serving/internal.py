@@ -1,13 +1,15 @@
 """The calls of internal services, which carry pickles inside the JSON of ordinary calls.
 
 Any member with the right `message` can send or answer such a call, and loading a pickle can run code. So each
-pickle is signed with the token of its service, which only members with the right `code` can learn.
+pickle is signed with the token of its service, which only members with the right `code` can learn. It
+reaches a replica as a variable of its environment, because the right `objects` reads the pickle of its class.
 """
 
 from __future__ import annotations
 
 import base64
 import hmac
+import os
 import pickle
 import zlib
 from collections.abc import AsyncIterator
@@ -22,6 +24,7 @@ from .methods import PICKLE, Endpoint, parse
 RAISED = "mobula.raised:"
 # The field of the error for a pickle with another signature, as after the service was started anew.
 WRONG_TOKEN = "mobula.token"
+TOKEN_VARIABLE = "MOBULA_SERVICE_TOKEN"
 SIGNATURE_BYTES = 32
 # With its message, an error must fit into a frame.
 RAISED_CHARS_MAX = 48 << 10
@@ -35,7 +38,15 @@ class Internal(NamedTuple):
     """Marks the code of a version as that of an internal service."""
 
     code: Any
-    token: str
+    #: A `TokenOfReplica` in a script, and a text once a replica has unpickled it.
+    token: Any
+
+
+class TokenOfReplica:
+    """Is unpickled as the token in the environment, which works for the replicas of every release."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return os.getenv, (TOKEN_VARIABLE,)
 
 
 class InternalEndpoint(Endpoint):

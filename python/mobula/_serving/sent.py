@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import inspect
+import os
 import sys
 from functools import partial
 
+from .._runtime.errors import MobulaError
 from .answers import Failures
 from .files import ClassFile, load_version
-from .internal import Internal, endpoint_of, pack_error
+from .internal import TOKEN_VARIABLE, Internal, endpoint_of, pack_error
 from .methods import Endpoint
 from .replica import Replica, main
 from .starting import instance_of
@@ -20,6 +22,10 @@ class SentReplica(Replica):
         #: Only an internal service has one.
         self.token = ""
         if isinstance(sent, Internal):
+            if not sent.token:
+                raise MobulaError("the node of the script has not passed the token on: upgrade that node")
+            # What the replica starts in its turn must not carry the token along.
+            os.environ.pop(TOKEN_VARIABLE, None)
             sent, self.token, Failures.pack = sent.code, sent.token, partial(pack_error, sent.token)
         if isinstance(sent, ClassFile):
             self._load(sent)

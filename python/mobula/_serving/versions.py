@@ -14,7 +14,7 @@ from .._runtime.session import Session
 from .._runtime.signatures import Signature
 from .applications import Sent, is_application
 from .files import ClassFile
-from .internal import Internal
+from .internal import TOKEN_VARIABLE, Internal, TokenOfReplica
 from .methods import resolved
 from .replica import public_methods
 
@@ -30,6 +30,8 @@ class Version(NamedTuple):
     interface: str
     code: Any
     command: Sequence[str] = ()
+    #: Secrets for the environment of the replicas, which must not be part of the pickle.
+    variables: Mapping[str, str] = {}
 
     @classmethod
     def of(cls, target: Target, args: Sequence[Any], kwargs: Mapping[str, Any] | None) -> Version:
@@ -63,7 +65,7 @@ class Version(NamedTuple):
     def as_internal(self, token: str) -> Version:
         if not isinstance(self.code, tuple) or isinstance(self.code, ClassFile):
             raise TypeError("an internal service needs the class itself, and no file or application")
-        return self._replace(code=Internal(self.code, token))
+        return self._replace(code=Internal(self.code, TokenOfReplica()), variables={TOKEN_VARIABLE: token})
 
     def pack(self, session: Session) -> bytes:
         setup = session.setup

@@ -6,6 +6,7 @@ import json
 import os
 import pickle
 import shutil
+import sys
 import tempfile
 import unittest
 from contextlib import asynccontextmanager, redirect_stderr
@@ -273,6 +274,18 @@ class Serve(WithNode):
                 with mock.patch.dict(calls._tokens, Numbers="outdated"):
                     self.assertEqual(call(), expected)
         self.assertRaises(HttpError, unpack_value, pack_pickle(pickle.dumps(Marker()), "guessed"), "token")
+
+    def test_the_token_of_an_internal_service_is_in_no_pickle_of_its_versions(self):
+        class Curious:
+            def leaks(self):
+                return Path(sys.argv[1]).read_bytes() + repr(os.environ).encode()
+
+        with mobula.serving.start(Curious, internal=True) as service:
+            for _ in range(2):
+                leaks = mobula.service("Curious", internal=True).leaks().result()
+                self.assertIn(b"Curious", leaks)
+                self.assertNotIn(service._token.encode(), leaks)
+                service.update(Curious)
 
     def test_options_that_are_missing_or_wrong_are_refused(self):
         for error, text, options in [

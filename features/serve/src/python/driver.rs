@@ -1,5 +1,6 @@
 //! The requests of a Python script. `python/mobula/_serving/deployment.py` is the other side.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -29,6 +30,10 @@ struct Request {
     /// The command of a model server, for an action that has code.
     #[serde(default)]
     command: Vec<String>,
+    /// Secrets for the replicas of that code. As variables they reach only members with the right `code`,
+    /// whereas the pickle becomes an object, which the right `objects` reads.
+    #[serde(default)]
+    variables: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
@@ -86,14 +91,17 @@ pub fn host_replicas(builder: NodeBuilder) -> NodeBuilder {
 #[inline(never)]
 pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String, Fault>> {
     Box::pin(async move {
-        let Request { name, action, command } = serde_json::from_slice(&request.json)?;
+        let Request { name, action, command, variables } = serde_json::from_slice(&request.json)?;
         let code = || {
-            let python = request
+            let mut python = request
                 .code
                 .first()
                 .cloned()
                 .ok_or_else(|| Fault::new("the request has no code"))?
                 .of_service(&name);
+            for (name, value) in variables {
+                python.environment.set_variable(name, value);
+            }
             Ok::<_, Fault>(Code { id: fastrand::u64(..), python, command })
         };
         let order = match action {
