@@ -117,6 +117,7 @@ fn mistakes_are_answered_with_what_to_do() {
     folder.ok("keygen --cluster cluster.key");
     folder.ok("keygen --cluster other.key");
     folder.ok(&format!("revoke {peer} --key other.key --list others"));
+    let every_verb = mobula::net::Verb::ALL.map(|verb| verb.to_string()).join(",");
     let cases = [
         (format!("admit {peer} --key node.key --days 1"), "mobula keygen --cluster"),
         (format!("admit {peer} --key nowhere --days 1"), "nowhere"),
@@ -127,6 +128,7 @@ fn mistakes_are_answered_with_what_to_do() {
         (format!("revoke {peer} --key cluster.key --list node.key"), "mobula revoke"),
         ("show node.key".into(), "mobula admit"),
         (format!("admit {peer} --key cluster.key --days 1 --may fly"), "checkpoint"),
+        (format!("admit {peer} --key cluster.key --days 1 --may {every_verb}"), "running code"),
         (format!("grant {peer} --key node.key --from node.key --days 1"), "mobula admit"),
     ];
     for (line, advice) in cases {

@@ -154,20 +154,28 @@ struct RightsArgs {
 struct Verbs(Vec<Verb>);
 
 impl RightsArgs {
-    fn rights(&self) -> Rights {
+    fn rights(&self) -> Result<Rights, &'static str> {
+        // A certificate cannot tell these from all rights, which include `code`.
+        let names_all = |Verbs(verbs): &Verbs| Verb::ALL.iter().all(|verb| verbs.contains(verb));
+        if self.may.as_ref().is_some_and(names_all) && self.kinds.is_none() {
+            return Err(
+                "--may with every verb would also permit running code: name the kinds that the \
+                member may start with --kinds, leave out a verb, or leave out --may to give all rights",
+            );
+        }
         let verbs = self.may.as_ref().map_or_else(|| Verb::ALL.to_vec(), |verbs| verbs.0.clone());
         let rights = Rights::of(verbs);
         let rights = match &self.kinds {
             Some(kinds) => rights.kinds(kinds.clone()),
             None => rights,
         };
-        rights.caps(Caps {
+        Ok(rights.caps(Caps {
             cpu_milli: self.cpus.or(self.cpu_milli),
             memory_bytes: self.memory,
             gpu_milli: self.gpus.or(self.gpu_milli),
             vram_bytes: self.vram,
             actors: self.actors,
-        })
+        }))
     }
 }
 
@@ -214,7 +222,7 @@ pub(crate) fn keygen(flags: &KeygenArgs) -> Result<String, Box<dyn Error>> {
 
 pub(crate) fn admit(flags: &AdmitArgs) -> Result<String, Box<dyn Error>> {
     let (key, lifetime) = (cluster_key(&flags.key)?, DAY.saturating_mul(flags.days));
-    let certificate = key.admit_with(flags.peer, lifetime, flags.may.rights())?;
+    let certificate = key.admit_with(flags.peer, lifetime, flags.may.rights()?)?;
     let text = certificate.to_text();
     let Some(out) = &flags.out else { return Ok(text) };
     replace(out, &text)?;
@@ -224,7 +232,8 @@ pub(crate) fn admit(flags: &AdmitArgs) -> Result<String, Box<dyn Error>> {
 pub(crate) fn grant(flags: &GrantArgs) -> Result<String, Box<dyn Error>> {
     let at = |file: &Path| format!("{}: ", file.display());
     let issuer = Identity::load(&flags.key).map_err(|error| at(&flags.key) + &error.to_string())?;
-    let (peer, lifetime, rights) = (flags.peer, DAY.saturating_mul(flags.days), flags.may.rights());
+    let (peer, lifetime, rights) =
+        (flags.peer, DAY.saturating_mul(flags.days), flags.may.rights()?);
     let granted = match net::Grant::load(&flags.from) {
         Ok(held) => held.narrow(&issuer, peer, lifetime, rights),
         Err(CertificateError::NoGrant) => {
@@ -247,7 +256,7 @@ pub(crate) fn invite(flags: &InviteArgs) -> Result<String, Box<dyn Error>> {
         let remedy = "for other machines, start it with `mobula run --listen IP`";
         writeln!(io::stderr(), "mobula: this cluster listens only on loopback; {remedy}")?;
     }
-    let (key, keys, rights) = (cluster.key()?, flags.keys.into(), flags.may.rights());
+    let (key, keys, rights) = (cluster.key()?, flags.keys.into(), flags.may.rights()?);
     Ok(Invitation::issue(&key, cluster.addresses, keys, lifetime, &rights)?.secret() + "\n")
 }
 
