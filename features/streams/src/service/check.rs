@@ -58,8 +58,9 @@ fn compare(kind: &str, old: &Fields, new: &Fields, find: &mut impl FnMut(Effect,
     let present = |name: &String| new.renamed.get(name).unwrap_or(name).clone();
     let kept = old.types.iter().filter(|(name, _)| !new.retired.contains(name));
     let kept: BTreeMap<_, _> = kept.map(|(name, its_type)| (present(name), its_type)).collect();
-    let gone = kept.keys().find(|name| !new.types.contains_key(*name));
     for (name, its_type) in &new.types {
+        let gone = kept.iter().filter(|(name, _)| !new.types.contains_key(*name));
+        let gone = gone.filter(|(_, former)| may_hold(its_type, former)).map(|it| it.0).next();
         match (kept.get(name), gone) {
             (None, Some(gone)) => find(
                 Effect::Refused,
@@ -81,6 +82,18 @@ fn compare(kind: &str, old: &Fields, new: &Fields, find: &mut impl FnMut(Effect,
     }
 }
 
+/// Whether a field of one type could be a renamed field of another, by the rule of `_durable/shapes.py`.
+fn may_hold(its_type: &str, former: &str) -> bool {
+    let shape = |name: &str| match name.split('[').next()? {
+        "bool" => Some("flag"),
+        "str" => Some("text"),
+        "int" | "float" => Some("number"),
+        "list" | "tuple" | "set" | "frozenset" | "dict" if !name.contains('|') => Some("container"),
+        _ => None,
+    };
+    shape(its_type).zip(shape(former)).is_none_or(|(one, other)| one == other)
+}
+
 impl Outline {
     fn of(graph: &Graph) -> Self {
         let stages = graph.stages.iter().map(|it| (it.kind().to_owned(), it.declared_fields()));
@@ -94,4 +107,30 @@ fn fact(stream: &str) -> String {
 
 fn subject(stream: &str, kind: &str) -> String {
     format!("{kind} in the stream {stream}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_field_that_could_hold_the_value_of_a_lost_one_is_refused() {
+        let fields = |name: &str, its_type: &str| Fields {
+            types: [(name.to_owned(), its_type.to_owned())].into(),
+            renamed: BTreeMap::new(),
+            retired: Vec::new(),
+        };
+        for (former, its_type, expected) in [
+            ("str", "bool", Effect::Changed),
+            ("list[int]", "int", Effect::Changed),
+            ("int", "float", Effect::Refused),
+            ("list[int] | int", "int", Effect::Refused),
+            ("Decimal", "str", Effect::Refused),
+        ] {
+            let (old, new, mut found) =
+                (fields("old", former), fields("new", its_type), Vec::new());
+            compare("card", &old, &new, &mut |effect, _| found.push(effect));
+            assert_eq!(found, [expected], "{former} and {its_type}");
+        }
+    }
 }
