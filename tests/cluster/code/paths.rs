@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use mobula::extension::{Guard, REQUESTS};
+
 /// The protocols that need the right `code`, and what their messages or answers reach.
-pub const PROTOCOLS: [&str; 10] = [
+pub const PROTOCOLS: [&str; 11] = [
     // The states and the files of Python actors.
     "mobula.code.actors/1",
     // The start of a detached Python actor.
@@ -23,6 +25,8 @@ pub const PROTOCOLS: [&str; 10] = [
     "mobula.data.python/1",
     // SQL, which can read and write files.
     "mobula.data.query/1",
+    // The checkpoints of LangGraph, which name classes and functions.
+    "mobula.map/1",
     // The process of a stream, which loads a pickled script.
     "mobula.streams.worker/1",
     // A driver: its script, its variables, and the pickled questions of its workers.
@@ -55,21 +59,6 @@ pub const KINDS: [&str; 10] = [
 /// The protocol of leases. It needs the right if the receiver has one of [`KINDS`].
 pub const LEASE: &str = "mobula.tasks.lease/1";
 
-/// These return pickles only for a secret, or after their handler has checked the right. The tests of the Python
-/// package try that, in `test_cluster.py` and `interop.rs`.
-const CHECKED_BY_THEIR_HANDLERS: &str = "tasks/1 tasks.name/2";
-
-/// The node's own protocols start an actor only after a check of its kind.
-const OF_THE_NODE: &str = "bundle/1 groups/1 hosting/1 keys/1 loans/1 members/1 monitors/1 names/1 \
-    objects/1 reservation/1 revocations/1 routing/1 status/1 store/1 trees/1";
-
-/// These carry only data: JSON, MessagePack, Arrow or Rust's types. At most, they choose among the
-/// public methods of code that is already there.
-const DATA_ONLY: &str = "autoscaler/1 dashboard/1 data.claims/1 data.embedder/1 declared/1 durable/1 entity.foreign/1 \
-    job-step/1 jobs/1 lifecycle/1 map/1 otlp/1 pipelines/1 profiler/1 python/1 queue/1 recorder/1 scaling/1 \
-    schedule/1 serve.class/2 serve.proxy/1 serve.reports/2 serve/1 sink/1 streams.site/2 streams/1 \
-    topics/1 workflow/1";
-
 /// The Python modules that unpickle or execute, by the way in which their input arrives.
 const LOADERS: [(&str, &str); 7] = [
     ("the package's own files", "_aliases.py"),
@@ -94,12 +83,32 @@ const LOADERS: [(&str, &str); 7] = [
 
 #[test]
 fn every_protocol_of_mobula_is_listed_with_its_guard() {
-    let others = [CHECKED_BY_THEIR_HANDLERS, OF_THE_NODE, DATA_ONLY];
-    let others = others.iter().flat_map(|names| names.split_whitespace());
-    let mut listed: BTreeSet<_> = others.map(|name| format!("mobula.{name}")).collect();
-    listed.extend(PROTOCOLS.into_iter().chain([LEASE]).map(String::from));
+    let is_code = |(_, rows): &&(_, &[_])| matches!(rows, [(_, Guard::Code, _)]);
+    let code = REQUESTS.iter().filter(is_code).map(|(name, _)| *name);
+    assert_eq!(BTreeSet::from_iter(code), BTreeSet::from(PROTOCOLS));
+    let listed = BTreeSet::from_iter(REQUESTS.iter().map(|(name, _)| (*name).to_owned()));
     let has_version = |name: &String| name.contains('/');
     assert_eq!(BTreeSet::from_iter(names_in_rust().into_iter().filter(has_version)), listed);
+}
+
+/// RQ-1: a variant without a row would be refused, even if it is sent only once a year.
+#[test]
+fn every_request_of_a_listed_protocol_has_a_row() {
+    let sources = files(Path::new(env!("CARGO_MANIFEST_DIR")), "rs");
+    let texts = Vec::from_iter(sources.iter().map(|file| read(file)));
+    for (protocol, rows) in REQUESTS {
+        let paths = rows.iter().flat_map(|(paths, ..)| *paths);
+        let listed = BTreeSet::from_iter(paths.map(|path| path.split('.').next().unwrap()));
+        if listed.is_empty() || listed.contains("*") {
+            continue;
+        }
+        // These rows describe the wrapper of every entity.
+        let protocol = protocol.replace("entity.foreign", "entity");
+        let enums = texts.iter().filter(|text| text.contains(&format!("\"{protocol}\"")));
+        let enums =
+            Vec::from_iter(enums.flat_map(|text| text.split("enum ").skip(1).map(variants)));
+        assert!(enums.contains(&listed), "{protocol}: {listed:?} are not one of {enums:?}");
+    }
 }
 
 #[test]
@@ -121,6 +130,14 @@ fn every_module_that_unpickles_or_executes_is_listed_with_its_input() {
     assert_eq!(BTreeSet::from_iter(found), BTreeSet::from_iter(listed));
 }
 
+/// Returns the variants that can be sent of the enum at the start of a text that rustfmt has formatted.
+fn variants(text: &str) -> BTreeSet<&str> {
+    let lines = text.lines().skip(1).take_while(|line| *line != "}");
+    let lines = lines.take_while(|line| line.trim() != "#[serde(skip)]");
+    let names = lines.filter_map(|line| line.strip_prefix("    ")?.split([' ', '(', ',']).next());
+    names.filter(|name| name.starts_with(char::is_uppercase)).collect()
+}
+
 /// Returns the strings that begin with `mobula.` in the sources of the crates.
 fn names_in_rust() -> BTreeSet<String> {
     let sources = files(Path::new(env!("CARGO_MANIFEST_DIR")), "rs");
@@ -134,7 +151,11 @@ fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
         let name = path.file_name().unwrap().to_str().unwrap();
-        if name.starts_with('.') || ["benches", "examples", "target", "tests"].contains(&name) {
+        // The table itself proves nothing.
+        if name.starts_with('.')
+            || path.ends_with("access/requests.rs")
+            || ["benches", "examples", "target", "tests"].contains(&name)
+        {
             continue;
         }
         if path.is_dir() {
