@@ -279,7 +279,8 @@ ray_xgboost() {
 }
 
 ray_modin() {
-    environment python3 modin pytest 'pandas==2.3.*' pyarrow scipy matplotlib psutil boto3 s3fs requests
+    # Newer versions of s3fs pin an older botocore than boto3 does, and pip would search for minutes.
+    environment python3 modin pytest 'pandas==2.3.*' pyarrow scipy matplotlib psutil boto3 s3fs==0.4.2 requests
     ray_project modin 0.37.1
 }
 
