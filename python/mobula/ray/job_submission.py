@@ -196,10 +196,8 @@ def _flags_of(env: Env | None) -> list[str]:
     flags += [f"--package={it}" for it in env.packages] + [f"--lock={env.lock}"] * bool(env.lock)
     flags += ["--keep-installed"] * env.keep_installed
     if env.folder is not None:
-        flags += [
-            f"--folder={env.folder}",
-            "--gitignore" if ".gitignore" in env._ignore_files else "--no-gitignore",
-        ]
+        flags += [f"--folder={env.folder}", "--no-gitignore"]
+        flags += ["--ignore-file=.gitignore"] * (".gitignore" in env._ignore_files)
         flags += [f"--exclude={it}" for it in [*_ignored_in(env.folder), *env.exclude]]
     return flags
 

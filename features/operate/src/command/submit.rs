@@ -40,12 +40,15 @@ pub struct SubmitArgs {
     /// What the folder is sent without, as a line of .gitignore. May be repeated.
     #[arg(long, value_name = "PATTERN", requires = "folder")]
     exclude: Vec<String>,
-    /// Send the folder without what its .gitignore files name.
+    /// Send the folder without what Git ignores.
     #[arg(long, requires = "folder")]
     gitignore: bool,
-    /// Send what the .gitignore files name without a warning.
+    /// Send what Git ignores without a warning.
     #[arg(long, requires = "folder", conflicts_with = "gitignore")]
     no_gitignore: bool,
+    /// Leave out what the files with this name in the folder match. Ray reads no list above it.
+    #[arg(long, value_name = "NAME", requires = "folder", hide = true)]
+    ignore_file: Vec<String>,
     /// The Python packages of the job and its tasks: a uv.lock, a pylock.toml or a requirements.txt.
     #[arg(long, value_name = "FILE", group = "packages")]
     lock: Option<PathBuf>,
@@ -158,6 +161,7 @@ async fn environment(node: &Node, args: &SubmitArgs) -> Result<Environment> {
     let mut options = PackOptions::default();
     options.exclude.clone_from(&args.exclude);
     options.gitignore = (args.gitignore || args.no_gitignore).then_some(args.gitignore);
+    options.ignore_files.clone_from(&args.ignore_file);
     options.keep_installed = args.keep_installed;
     let (environment, findings) =
         recipe.pack_with(node, options).await.map_err(OperateError::new)?;
