@@ -35,11 +35,11 @@ pub(crate) const ATTEMPTS: &[(&str, Needs, Attempt)] = attempts! {
         => member.register("mine", &member.spawn(Till::spec("mine".into())).await?).await;
     "list the members" needs Members
         => member.members_of(shop.node.id().unwrap()).await;
-    "look at a tree" needs Members
+    "look at a tree" needs Start, Members
         => member.cluster_tree("tills").status().await;
-    "find a child" needs Find
+    "find a child" needs Start, Find
         => member.cluster_tree("tills").child::<TillMsg>("first").await;
-    "remove a child" needs End
+    "remove a child" needs Start, End
         => member.cluster_tree("tills").remove("first").await;
     "call a service" needs Find, Message
         => Service::find(member, "tills").await?.call(TillMsg::Owner).await;

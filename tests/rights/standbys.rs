@@ -1,4 +1,4 @@
-//! A service that runs code, and a member with every verb but without the right `code` (RP-1).
+//! A service that runs code, and a member with every verb but without the right `code` (SB-1).
 
 use mobula::cluster::{Rights, Verb};
 use mobula::prelude::*;

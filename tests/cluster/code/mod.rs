@@ -32,7 +32,9 @@ enum Message<const NUMBER: usize> {
 struct Receiver<const NUMBER: usize>(u32);
 
 #[derive(Serialize, Deserialize)]
-struct Locate(Reply<Option<NodeId>>);
+enum LeaseMsg {
+    Locate(Reply<Option<NodeId>>),
+}
 
 /// A lease of the kind that its argument names.
 struct Lease;
@@ -97,10 +99,10 @@ async fn only_a_member_with_the_right_starts_a_code_kind_or_uses_its_lease() {
     let there = |kind: &str| Lease::spec(kind.to_owned()).on(host.id().unwrap());
     let call_from_limited = async |kind| {
         let (lease, name) = (permitted.spawn(there(kind)).await.unwrap(), unique_name());
-        assert_eq!(lease.call(Locate).timeout(PATIENCE).await, Ok(host.id()));
+        assert_eq!(lease.call(LeaseMsg::Locate).timeout(PATIENCE).await, Ok(host.id()));
         permitted.register(&name, &lease).await.unwrap();
-        let found = eventually(async || limited.lookup::<Locate>(&name).await).await;
-        found.call(Locate).timeout(PATIENCE).await
+        let found = eventually(async || limited.lookup::<LeaseMsg>(&name).await).await;
+        found.call(LeaseMsg::Locate).timeout(PATIENCE).await
     };
     for kind in KINDS {
         assert_says(limited.spawn(there(kind)).await, kind);
@@ -121,7 +123,7 @@ async fn the_offer_of_a_member_without_the_right_is_ignored() {
     for kind in KINDS {
         let spec = || Lease::spec(kind.to_owned());
         let lease = driver.spawn(spec().anywhere()).await.unwrap();
-        assert_eq!(lease.call(Locate).timeout(PATIENCE).await, Ok(permitted.id()));
+        assert_eq!(lease.call(LeaseMsg::Locate).timeout(PATIENCE).await, Ok(permitted.id()));
         assert_says(driver.spawn(spec().on(limited.id().unwrap())).await, "--kinds code");
     }
     permitted.stop().await;
@@ -207,7 +209,7 @@ impl<const NUMBER: usize> Actor for Receiver<NUMBER> {
     }
 }
 
-impl Protocol for Locate {
+impl Protocol for LeaseMsg {
     const NAME: &'static str = LEASE;
 }
 
@@ -221,7 +223,7 @@ impl Kind for Lease {
 
 impl Actor for Lease {
     type Args = String;
-    type Msg = Locate;
+    type Msg = LeaseMsg;
 
     async fn start(_: String, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self)
@@ -229,7 +231,7 @@ impl Actor for Lease {
 
     async fn handle(
         &mut self,
-        Locate(reply): Locate,
+        LeaseMsg::Locate(reply): LeaseMsg,
         ctx: &mut Context<Self>,
     ) -> Result<(), Fault> {
         reply.send(Node::of(ctx)?.id());

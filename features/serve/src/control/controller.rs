@@ -303,7 +303,7 @@ impl<M: Protocol> Controller<M> {
         }
     }
 
-    /// RP-1
+    /// SB-1
     fn admits_standby(&self, report: &Report) -> bool {
         self.spec.as_ref().is_none_or(|spec| spec.may_be_started_by(report.node, &self.home.node))
     }

@@ -23,7 +23,7 @@ use crate::limits::{SCALING_INTERVAL, TAKE_OVER_TIMEOUT};
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node that has no record of a service leaves the take-over to those that have one.
 pub(crate) const GIVE_WAY_TIMEOUT: Duration = Duration::from_secs(3);
-/// RP-1
+/// SB-1
 const NO_CONTROLLER: &str = "the node that holds the name of the service may not start its replicas here: \
     admit that node with the right `start` and their kind, or stop it";
 
@@ -203,7 +203,7 @@ impl<M: Protocol> Follower<M> {
         let nodes = iter::once(first).chain(iter::repeat(None));
         self.others = roster.balancers.into_iter().zip(nodes).collect();
         if let Some(newer) = roster.spec {
-            // The controller was checked only for this kind (RP-1).
+            // The controller was checked only for this kind (SB-1).
             self.spec = self.spec.take().filter(|own| own.kind == newer.kind).map(|_| newer);
         }
     }

@@ -1,6 +1,6 @@
 //! What other nodes tell the controller of a service, and what they learn from it.
 //!
-//! Invariant **RP-1**: a controller and a standby deal with each other only if each may start the kind of
+//! Invariant **SB-1**: a controller and a standby deal with each other only if each may start the kind of
 //! the replicas on the other's node. A standby starts its spec with its own rights, and the spec can contain
 //! code and secrets, whereas holding the name of a service or reporting to it takes hardly any right.
 

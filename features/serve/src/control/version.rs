@@ -136,7 +136,7 @@ impl StoredSpec {
         Version::Stored(Arc::new(self.clone()))
     }
 
-    /// Whether the sender of a report or of its answer may start such replicas here (RP-1). A message has
+    /// Whether the sender of a report or of its answer may start such replicas here (SB-1). A message has
     /// no sender if it has not left its node.
     pub(crate) fn may_be_started_by(&self, sender: Option<NodeId>, here: &WeakNode) -> bool {
         let is_granted = |peer| here.upgrade().is_some_and(|it| it.grants_start(peer, &self.kind));
