@@ -3,6 +3,7 @@
 use std::fmt;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use mobula_actors::id::NodeId;
 use mobula_actors::{Payload, Reply, StreamSender, protocol};
 use mobula_resources::store::ObjectRef;
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,9 @@ pub(crate) enum Message {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Forwarded {
+    /// The node that has sent it, if it has been encoded.
+    #[serde(skip, default = "mobula_actors::wire::sender")]
+    pub(crate) by: Option<NodeId>,
     pub(crate) method: String,
     /// The path and the query.
     pub(crate) target: String,
@@ -113,6 +117,12 @@ pub(crate) fn remove_connection_options(headers: &mut HeaderMap) {
     for name in Vec::from_iter(names.filter(|name| name != header::UPGRADE)) {
         headers.remove(name);
     }
+}
+
+/// Whether a path has a segment `..`, in any spelling.
+pub(crate) fn has_dot_segments(path: &str) -> bool {
+    let decoded = path.to_ascii_lowercase().replace("%2e", ".").replace("%2f", "/");
+    decoded.split('/').any(|segment| segment == "..")
 }
 
 impl fmt::Debug for ProxyMsg {

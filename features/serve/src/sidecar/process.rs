@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures::TryFutureExt;
 use mobula_actors::{Actor, Context, Exit, Fault};
+use mobula_node::Node;
 use mobula_platform::files::{PrivateFolder, private_folder};
 use mobula_resources::process::{ChildProcess, Program};
 use mobula_resources::store::secret;
@@ -64,7 +65,9 @@ impl ServerProcess {
             ))
         })?;
         let progress = command.is_model().then(|| Progress::new(command.health_timeout));
-        let upstream = Arc::new(Upstream::new(address, command.has_key.then_some(&key), progress));
+        let node = Node::of(ctx).ok().map(|node| node.downgrade());
+        let upstream =
+            Arc::new(Upstream::new(node, address, command.has_key.then_some(&key), progress));
         let memory_bytes = ctx.share().memory_bytes;
         Ok(Self { upstream, child, command: command.clone(), memory_bytes, _folder: folder })
     }

@@ -19,11 +19,15 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use mobula_actors::wire::discarding;
 use mobula_actors::{DEADLINE_MAX, Payload, StreamSender, Why};
+use mobula_net::Verb;
+use mobula_node::WeakNode;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::message::{Content, Following, Forwarded, Headers, Piece, remove_connection_options};
+use super::message::{
+    Content, Following, Forwarded, Headers, Piece, has_dot_segments, remove_connection_options,
+};
 use super::progress::{Generation, Progress};
 use crate::error::Failure;
 
@@ -46,6 +50,7 @@ pub(super) enum Address {
 pub(super) struct Upstream {
     /// `None` unless it is a model server.
     pub(super) progress: Option<Progress>,
+    node: Option<WeakNode>,
     address: Address,
     authorization: Option<HeaderValue>,
     /// The oldest comes first.
@@ -60,9 +65,21 @@ enum Unanswered {
 }
 
 impl Upstream {
-    pub(super) fn new(address: Address, key: Option<&String>, progress: Option<Progress>) -> Self {
+    pub(super) fn new(
+        node: Option<WeakNode>,
+        address: Address,
+        key: Option<&String>,
+        progress: Option<Progress>,
+    ) -> Self {
         let authorization = key.and_then(|key| format!("Bearer {key}").try_into().ok());
-        Self { progress, address, authorization, idle: Mutex::default(), tunnels: Mutex::default() }
+        Self {
+            progress,
+            node,
+            address,
+            authorization,
+            idle: Mutex::default(),
+            tunnels: Mutex::default(),
+        }
     }
 
     /// Requests `path`, or only connects if there is none.
@@ -97,6 +114,10 @@ impl Upstream {
 
     /// If the client leaves, this closes the connection, which tells the server to stop.
     pub(super) async fn forward(&self, forwarded: Forwarded, mut sender: StreamSender<Piece>) {
+        if !self.permits(&forwarded) {
+            let why = "the routes of a model server outside of /v1 need the right `start`";
+            return sender.fail(Failure::new(403, why).into_fault());
+        }
         let request = match request_of(forwarded).await {
             Ok(request) => request,
             Err(failure) => return sender.fail(failure.into_fault()),
@@ -131,6 +152,15 @@ impl Upstream {
     pub(super) async fn write(&self, tunnel: u64, bytes: &[u8]) -> bool {
         let Some(input) = self.tunnels.lock().get(&tunnel).cloned() else { return false };
         input.lock().await.write_all(bytes).await.is_ok()
+    }
+
+    /// A model server gets its key with every request, and its other routes are for administration.
+    fn permits(&self, Forwarded { by, target, .. }: &Forwarded) -> bool {
+        let path = target.split('?').next().unwrap_or_default();
+        let is_public = || path.starts_with("/v1/") && !has_dot_segments(path);
+        let node = || self.node.as_ref().and_then(WeakNode::upgrade);
+        let may_administer = |peer| node().is_some_and(|node| node.grants(peer, Verb::Start));
+        self.authorization.is_none() || is_public() || by.is_none_or(may_administer)
     }
 
     async fn send(
@@ -257,7 +287,7 @@ async fn begin(
 }
 
 async fn request_of(forwarded: Forwarded) -> Result<Request<Full<Bytes>>, Failure> {
-    let Forwarded { method, target, headers, body } = forwarded;
+    let Forwarded { method, target, headers, body, .. } = forwarded;
     let body = match body {
         Content::Inline(Payload(bytes)) => bytes,
         Content::Stored(object) => object.get().await.map_err(|error| {

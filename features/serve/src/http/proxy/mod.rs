@@ -29,7 +29,8 @@ use crate::limits::{CONNECTION_DRAIN_TIMEOUT, MODEL_AFFINITY_WAIT};
 use crate::service::Service;
 use crate::sidecar::ProxyMsg;
 use crate::sidecar::message::{
-    Content, Following, Forwarded, Headers, Message, Piece, remove_connection_options,
+    Content, Following, Forwarded, Headers, Message, Piece, has_dot_segments,
+    remove_connection_options,
 };
 
 /// Tells a server the address of the client.
@@ -180,13 +181,13 @@ async fn read(mut request: Request, server: Server) -> Result<(Forwarded, Bytes)
     let method = request.method().as_str().to_owned();
     let target = request.uri().path_and_query().map_or("/", |it| it.as_str()).to_owned();
     let body = json::raw_body(request).await?;
-    Ok((Forwarded { method, target, headers, body: Content::Inline(Payload(body.clone())) }, body))
+    let content = Content::Inline(Payload(body.clone()));
+    Ok((Forwarded { by: None, method, target, headers, body: content }, body))
 }
 
 /// A server that resolves `..` would otherwise be reachable outside of its prefix.
 fn refuse_dot_segments(path: &str) -> Result<(), HttpError> {
-    let decoded = path.to_ascii_lowercase().replace("%2e", ".").replace("%2f", "/");
-    if decoded.split('/').any(|segment| segment == "..") {
+    if has_dot_segments(path) {
         return Err(HttpError::new(StatusCode::BAD_REQUEST, "the path must not contain `..`"));
     }
     Ok(())
