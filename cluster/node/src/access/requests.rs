@@ -50,7 +50,9 @@ pub enum Effect {
 const CODE: &[Row] = &[(&["*"], Code, RunsCode)];
 
 const ENTITY: &[Row] = &[
-    (&["Message", "Request", "Feed", "Events"], Right(Message), Ordinary),
+    (&["Message", "Request", "Events"], Right(Message), Ordinary),
+    // The entity skips all later items of the feed up to the offset that the sender names.
+    (&["Feed"], Either(Start, End), DestroysState),
     (&["Erase"], Right(End), DestroysState),
 ];
 
@@ -78,7 +80,10 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
         (&["Groups"], Right(Name), Ordinary),
     ]),
     ("mobula.keys/1", &[(&["Settle", "Leaving", "List"], Anybody, Ordinary)]),
-    ("mobula.loans/1", &[(&["Read", "Write", "Add"], Right(Message), Ordinary)]),
+    ("mobula.loans/1", &[
+        (&["Read", "Add"], Secret, Ordinary),
+        (&["Write"], Secret, DestroysState),
+    ]),
     ("mobula.members/1", &[
         (&["List"], Right(Members), Ordinary),
         (&["Ping", "Section", "KeepAlive"], Anybody, Ordinary),
@@ -181,6 +186,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
         (&["Describe", "Call", "Batch", "Stream", "Chat"], Right(Message), Ordinary),
         (&["Embed", "Health"], Right(Message), Ordinary),
     ]),
+    // The routes of a model server outside of `/v1` need `start` as well.
     ("mobula.serve.proxy/1", &[(&["Forward", "Write", "AwaitHealth"], Right(Message), Ordinary)]),
     ("mobula.serve.reports/2", &[
         (&["Report", "Leave"], Right(Message), Ordinary),

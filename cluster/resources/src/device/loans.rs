@@ -64,7 +64,6 @@ pub struct Loans {
     lent_buffers: Arc<LentBuffers>,
     /// Tells what this run lends from what others do.
     run: u64,
-    last: u64,
     lent: BTreeMap<u64, Arc<LentBuffer>>,
 }
 
@@ -115,16 +114,15 @@ impl Loans {
             store,
             port,
             lent_buffers,
-            run: LentBuffers::new_run_id(),
-            last: 0,
+            run: LentBuffers::random_number(),
             lent: BTreeMap::new(),
         })
     }
 
     /// Lends a matrix. It is kept as long as the handle or a clone of it exists (DV-5).
     pub fn lend(&mut self, buffer: Buffer) -> DeviceRef {
-        self.last += 1;
-        let number = self.last;
+        // A request names only this number, so nobody without the handle must be able to guess it.
+        let number = LentBuffers::random_number();
         let end = LeaseGuard { number, port: Arc::downgrade(&self.port) };
         let lease = self.store.enter(0, Content::External(Bytes::from_owner(end)));
         let (dtype, [rows, columns]) = (buffer.dtype(), buffer.shape());

@@ -84,7 +84,7 @@ impl Drop for Borrow<'_> {
 
 impl LentBuffers {
     /// A number that identifies a run among all processes.
-    pub(super) fn new_run_id() -> u64 {
+    pub(super) fn random_number() -> u64 {
         RandomState::new().hash_one(())
     }
 
