@@ -84,6 +84,11 @@ impl Shape {
         Self(nodes)
     }
 
+    #[cfg(test)]
+    pub(super) fn nodes(&self) -> &[Node] {
+        &self.0
+    }
+
     /// Whether every part is known, and the shape is small enough to be sent.
     pub(super) fn is_complete(&self) -> bool {
         // The replies with which a stream grants more items have no end, and bring no new type.
