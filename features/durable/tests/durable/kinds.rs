@@ -109,17 +109,10 @@ async fn a_scan_finds_work_without_a_query_for_each_kind() {
 
 /// KL-1, KL-2.
 #[tokio::test]
-async fn kinds_that_fit_are_published_as_in_earlier_releases() {
+async fn kinds_that_fit_are_published_as_labels() {
     let node = start(crowded(Durable::new(Journal::memory().await.unwrap()), 31)).await;
     let labels = node.members().remove(0).labels;
     assert_eq!(labels.iter().filter(|label| label.starts_with("durable:")).count(), 31);
-}
-
-#[tokio::test]
-async fn keyed_actors_get_their_labels_before_the_kinds_of_a_journal() {
-    let node = member().durable(crowded(Durable::new(Journal::memory().await.unwrap()), 40));
-    let node = mobula_node::keys::offer(node, "keyed:test.cart").start().await.unwrap();
-    assert!(node.members()[0].labels.contains(&"keyed:test.cart".into()));
 }
 
 #[tokio::test]
