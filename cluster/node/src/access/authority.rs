@@ -160,6 +160,15 @@ mod tests {
     /// NP-1, NP-2: each of these messages is counted once, and changes nothing.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_message_on_behalf_of_another_node_is_a_violation_and_changes_nothing() {
+        // A violation closes the connection, and with it end the rights that the next lie may need.
+        let mut number = 0;
+        while try_lie(number).await.is_some() {
+            number += 1;
+        }
+    }
+
+    /// Tells a new node the lie with this number. Returns `None` after the last.
+    async fn try_lie(number: usize) -> Option<()> {
         let mut scene = Scene::new().await;
         let (me, there, third) = (scene.cluster.peers.id, scene.scribe.node(), stranger(9));
         let spec = Target::spec(()).on(me);
@@ -207,16 +216,16 @@ mod tests {
             tell(HostingMsg::Release { reservation: reservation(third) }),
             tell(HostingMsg::Renew { reservation: reservation(third) }),
         ];
-        for (n, lie) in (1..).zip(scene.said(lies).await) {
-            scene.give(there, lie);
-            scene.violates(n, &format!("lie {n}")).await;
-        }
+        let lie = scene.recorded(lies.into_iter().nth(number)?).await;
+        scene.give(there, lie);
+        scene.violates(1, &format!("lie {number}")).await;
         let hosting = &scene.cluster.hosting;
         assert_eq!(hosting.running().keys().collect::<Vec<_>>(), [&mine]);
         assert_eq!(scene.cluster.routing.children.find(mine), Some(Ok((me, epoch))));
         assert_eq!(scene.cluster.names.directory.find("name"), None);
         assert_eq!(hosting.reserved(own), None);
         scene.lives().await;
+        Some(())
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
