@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that nodes of this checkout form one cluster with those of the previous release, and refuse older ones.
+"""Checks that this checkout's nodes form one cluster with the previous release, and refuse older nodes.
 
 It builds probe.rs and ledger.rs against both releases, with $CARGO if that is set. The releases come
 from the git history and are kept in the target folder. All nodes listen on loopback.
