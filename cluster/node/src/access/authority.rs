@@ -86,6 +86,7 @@ mod tests {
     use mobula_actors::carrier::Address;
     use mobula_actors::demand::Demand;
     use mobula_actors::{Actor, Down, Exit, OnRestart, Payload, Restart};
+    use mobula_decisions::machine::Rng;
 
     use super::*;
     use crate::hostile::{Ask, PATIENCE, Scene, Target, TargetMsg, ask, stranger, tell};
@@ -96,6 +97,7 @@ mod tests {
     use crate::monitors::protocol::MonitorMsg;
     use crate::names::directory::{Entry, Stamp};
     use crate::names::protocol::NameMsg;
+    use crate::protocol::NodeProtocol;
     use crate::routing::frames::{self, MESSAGE, MessageHead};
     use crate::routing::protocol::RoutingMsg;
     use mobula_net::Message;
@@ -242,6 +244,21 @@ mod tests {
         scene.give(there, end);
         scene.violates(1, "the same order of a living one").await;
         assert_eq!(target.call(TargetMsg::Ask).timeout(PATIENCE).await.unwrap(), 1);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_member_with_the_origin_of_a_node_is_not_the_home_of_its_actors() {
+        let scene = Scene::new().await;
+        let (me, actor) = (scene.cluster.peers.id, scene.target_id);
+        // The first word of this key makes up for the other boot number.
+        let mut twin = NodeId { boot: me.boot + 1, ..me };
+        let difference = Rng::new(me.boot).next_u64() ^ Rng::new(twin.boot).next_u64();
+        twin.key.0.iter_mut().zip(difference.to_be_bytes()).for_each(|(byte, it)| *byte ^= it);
+        assert_eq!(origin_of(twin), actor.origin);
+
+        let end = HostingMsg::End { actor, epoch: Some(Epoch(1)), exit: Exit::Killed, kill: true };
+        assert_eq!(end.check(twin, &scene.cluster.hosting), Err(Violation::NotHome(actor)));
+        assert_eq!(end.check(me, &scene.cluster.hosting), Ok(()));
     }
 
     /// AU-3.

@@ -313,7 +313,11 @@ impl Hosting {
     /// that created it, or a successor of that node.
     fn is_home(&self, from: NodeId, actor: ActorId) -> Result<Option<Epoch>, Violation> {
         let is_successor = self.routing.successors.is_successor(from, actor);
-        if actor.origin != origin_of(from) && !is_successor {
+        // A member chooses its boot number, and so can give itself the origin of this node.
+        let is_own = actor.origin == origin_of(self.peers.id);
+        let is_creator =
+            if is_own { from == self.peers.id } else { actor.origin == origin_of(from) };
+        if !is_creator && !is_successor {
             return Err(Violation::NotHome(actor));
         }
         let hosted = self.running().get(&actor).map(|hosted| (hosted.home, hosted.epoch));
