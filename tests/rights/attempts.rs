@@ -2,7 +2,7 @@
 
 use futures::future::LocalBoxFuture;
 use mobula::cluster::Verb::{self, Checkpoint, End, Find, Members, Message, Name, Objects, Start};
-use mobula::durable::Schedule;
+use mobula::durable::{Feed, Schedule};
 use mobula::prelude::*;
 use mobula::serve::Service;
 use mobula::streams::{Rewind, StreamError};
@@ -49,7 +49,10 @@ pub(crate) const ATTEMPTS: &[(&str, Needs, Attempt)] = attempts! {
     "delete a key" needs Checkpoint
         => mobula::keyed::delete::<Till>(member, "ben").await;
     "call an entity" needs Message
-        => member.entity::<Account>("ben").call(|reply| Deposit(1, reply)).await;
+        => member.entity::<Account>("ben").call(|reply| Deposit(1, Some(reply))).await;
+    "feed an entity" needs Message, Start | End
+        => Feed::<Account>::open(member, &shop.journal, "deposits").await?
+            .send([(0, "cleo".into(), Deposit(5, None))]).await;
     "erase an entity" needs Message, End
         => member.erase::<Account>("anna").await;
     "start and signal a workflow" needs Message

@@ -12,6 +12,7 @@ use tempfile::NamedTempFile;
 
 pub(crate) struct Shop {
     pub(crate) node: Node,
+    pub(crate) journal: Journal,
     _service: Service<TillMsg>,
     _sales: NamedTempFile,
 }
@@ -21,7 +22,8 @@ impl Shop {
         let sales = NamedTempFile::new().unwrap();
         std::fs::write(&sales, "100\n").unwrap();
         let totals = Source::json_lines(&sales).follow().by::<Total>(|_| "all".into()).workers(1);
-        let durable = Durable::new(Journal::memory().await.unwrap());
+        let journal = Journal::memory().await.unwrap();
+        let durable = Durable::new(journal.clone());
         let durable = durable.entity::<Account>().workflow::<Order>().schedules();
         let builder = cluster.member().host::<Till>().host_keyed::<Till>().durable(durable);
         let node = builder.streams(Streams::new().stream("totals", totals)).start().await.unwrap();
@@ -31,21 +33,25 @@ impl Shop {
         let tree = Supervisor::spec(Strategy::OneForOne).named("tills").on_cluster();
         node.supervise(tree.child("first", till().anywhere())).await.unwrap();
         let service = Service::new("tills", till()).start(&node).await.unwrap();
-        node.entity::<Account>("anna").call(|reply| Deposit(700, reply)).await.unwrap();
+        node.entity::<Account>("anna").call(|reply| Deposit(700, Some(reply))).await.unwrap();
         node.workflow::<Order>("open").start(()).await.unwrap();
         eventually(async || {
             matches!(node.stream("totals").read::<Total>("all").await, Ok(Some(_)))
         })
         .await;
-        Self { node, _service: service, _sales: sales }
+        Self { node, journal, _service: service, _sales: sales }
     }
 
     /// Checks that state is gone exactly if the member, which has made all attempts, may destroy it.
     pub(crate) async fn assert_state(&self, verbs: &[Verb]) {
         let may = |needed: &[Verb]| needed.iter().all(|verb| verbs.contains(verb));
         let account = self.node.entity::<Account>("anna");
-        let cents = account.call(|reply| Deposit(0, reply)).await.unwrap();
+        let cents = account.call(|reply| Deposit(0, Some(reply))).await.unwrap();
         assert_eq!(cents, if may(&[Verb::Message, Verb::End]) { 0 } else { 700 }, "{verbs:?}");
+
+        let fed = self.node.entity::<Account>("cleo").call(|reply| Deposit(0, Some(reply))).await;
+        let may_feed = may(&[Verb::Message, Verb::Start]) || may(&[Verb::Message, Verb::End]);
+        assert_eq!(fed.unwrap(), if may_feed { 5 } else { 0 }, "{verbs:?}");
 
         let order = self.node.workflow::<Order>("open");
         if !may(&[Verb::Message, Verb::End]) {
@@ -87,7 +93,7 @@ impl Actor for Till {
 pub(crate) struct Account(u64);
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Deposit(pub(crate) u64, pub(crate) Reply<u64>);
+pub(crate) struct Deposit(pub(crate) u64, pub(crate) Option<Reply<u64>>);
 protocol!(Deposit = "test.account/1");
 
 impl Entity for Account {
@@ -101,7 +107,9 @@ impl Entity for Account {
 
     async fn handle(&self, Deposit(cents, reply): Deposit, tx: &mut Tx<Self>) -> Result<(), Fault> {
         tx.persist(cents);
-        tx.reply(reply, self.0 + cents);
+        if let Some(reply) = reply {
+            tx.reply(reply, self.0 + cents);
+        }
         Ok(())
     }
 }

@@ -250,3 +250,50 @@ impl Drop for LeaseGuard {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use mobula_actors::id::{NodeId, PeerKey};
+    use mobula_actors::{Engine, Fault};
+    use tokio::runtime::Handle;
+    use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+    use super::*;
+    use crate::device::Cpu;
+    use crate::store::StoreConfig;
+
+    /// Lends two matrices when it starts.
+    struct Lender(Queue, Loans);
+
+    impl Actor for Lender {
+        type Args = UnboundedSender<DeviceRef>;
+        type Msg = LoanMsg;
+
+        async fn start(handles: Self::Args, ctx: &mut Context<Self>) -> Result<Self, Fault> {
+            let mut queue = Queue::new(Box::new(Cpu), 1 << 10);
+            let mut loans = Loans::new(ctx, |request| request)?;
+            for value in [1.0_f32, 2.0] {
+                handles.send(loans.lend(queue.upload([1, 1], &[value])?)).unwrap();
+            }
+            Ok(Self(queue, loans))
+        }
+
+        async fn handle(&mut self, request: LoanMsg, _: &mut Context<Self>) -> Result<(), Fault> {
+            Ok(self.1.answer(request, &mut self.0).await?)
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_handle_of_one_matrix_does_not_lead_to_the_next() {
+        let engine = Engine::new(1, Handle::current());
+        let node = NodeId { key: PeerKey([1; 32]), boot: 1 };
+        Store::new(node, &StoreConfig::default(), Handle::current()).unwrap().serve(&engine);
+        let (sender, mut handles) = unbounded_channel();
+        let _lender = engine.spawn(Lender::spec(sender).on_thread()).await.unwrap();
+        let (first, second) = (handles.recv().await.unwrap(), handles.recv().await.unwrap());
+
+        let guessed = DeviceRef { number: first.number.wrapping_add(1), ..first };
+        assert!(matches!(guessed.read::<f32>().await, Err(LoanError::Stale)));
+        assert_eq!(second.read::<f32>().await.unwrap(), [2.0]);
+    }
+}
