@@ -33,7 +33,8 @@ pub struct PostgresOutput {
     table: String,
     /// The columns by which rows are upserted. Without any, they are inserted.
     key: Vec<String>,
-    bytea: TextInBytea,
+    /// What the option `bytea` says, if it is stated.
+    bytea: Option<TextInBytea>,
     timeout: Duration,
 }
 
@@ -46,6 +47,9 @@ struct PostgresWriter {
     /// What `mobula_output` has, unless there is another writer.
     round: i64,
     refused_item: Option<usize>,
+    /// Whether text in a column of bytes still calls for a warning if it could be Base64.
+    looks_for_base64: bool,
+    warnings: Vec<String>,
 }
 
 /// When constraints are checked in the search for a refused row.
@@ -58,7 +62,7 @@ enum Checks {
 impl PostgresOutput {
     /// Describes the sink. The table is spelled as in SQL.
     pub fn new(url: &str, table: &str) -> Self {
-        let (key, bytea) = (Vec::new(), TextInBytea::Text);
+        let (key, bytea) = (Vec::new(), None);
         Self { url: url.into(), table: table.into(), key, bytea, timeout: TIMEOUT_DEFAULT }
     }
 }
@@ -76,8 +80,8 @@ impl Output for PostgresOutput {
             "upsert" => self.key = value.split(',').map(|it| it.trim().to_owned()).collect(),
             "bytea" => {
                 self.bytea = match value {
-                    "text" => TextInBytea::Text,
-                    "base64" => TextInBytea::Base64,
+                    "text" => Some(TextInBytea::Text),
+                    "base64" => Some(TextInBytea::Base64),
                     _ => {
                         return Err(format!(
                             "the option `bytea` is `text` or `base64`, not {value:?}"
@@ -105,7 +109,9 @@ impl Output for PostgresOutput {
             let session = Session::connect(&self.url, self.timeout).await?;
             session.begin().await?;
             let columns = session.query(COLUMNS, &[&self.table]).await?;
-            let table = PostgresTable::new(&columns, &self.key, self.bytea)?;
+            let bytea = self.bytea.unwrap_or(TextInBytea::Text);
+            let table = PostgresTable::new(&columns, &self.key, bytea)?;
+            let looks_for_base64 = self.bytea.is_none() && table.holds_bytes();
             session.create_progress().await?;
             let claimed = session.query(CLAIM, &[stream, &self.table]).await?;
             let round: i64 = claimed.first().map_or(Ok(-1), |row| row.try_get(0))?;
@@ -120,6 +126,8 @@ impl Output for PostgresOutput {
                 delivered,
                 round,
                 refused_item,
+                looks_for_base64,
+                warnings: Vec::new(),
             }) as _)
         })
     }
@@ -151,6 +159,7 @@ impl Writer for PostgresWriter {
                 return Err(self.blame(items, refusal, Checks::Immediate).await);
             }
             self.round = round.try_into()?;
+            self.warn_of_base64(items);
             Ok(())
         })
     }
@@ -158,9 +167,28 @@ impl Writer for PostgresWriter {
     fn refused_item(&self) -> Option<usize> {
         self.refused_item
     }
+
+    fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
+    }
 }
 
 impl PostgresWriter {
+    /// Bytes become such text in JSON, and only the user knows which of the two is meant.
+    fn warn_of_base64(&mut self, items: &[Item]) {
+        if self.looks_for_base64
+            && let Some(column) = items.iter().find_map(|item| self.table.column_with_base64(item))
+        {
+            self.looks_for_base64 = false;
+            self.warnings.push(format!(
+                "the column `{column}` of {} has got text that could be Base64, and has stored its \
+                 characters: set the sink's option `bytea` to `base64` to decode such text, or to \
+                 `text` if this is right",
+                self.sink
+            ));
+        }
+    }
+
     async fn insert(&self, items: &[Item]) -> Result<Verdict, Fault> {
         let inserts = match self.table.inserts(items) {
             Ok(inserts) => inserts,

@@ -95,6 +95,26 @@ impl PostgresTable {
         Ok(inserts)
     }
 
+    pub(super) fn holds_bytes(&self) -> bool {
+        self.columns.iter().any(|column| column.holds_bytes)
+    }
+
+    /// Returns a column of bytes for which the item has text that is valid Base64.
+    pub(super) fn column_with_base64(&self, item: &Item) -> Option<&str> {
+        let json = str::from_utf8(&item.value).ok()?;
+        let row = self.without_marks(json, &fields(json).ok()?);
+        fields(&row).ok()?.iter().find_map(|(name, value)| {
+            let column = self.column_of_bytes(name)?;
+            let mut strings = value.split('"').skip(1).step_by(2);
+            let is_base64 = |text: &str| !text.is_empty() && BASE64_STANDARD.decode(text).is_ok();
+            strings.any(is_base64).then_some(column.name.as_str())
+        })
+    }
+
+    fn column_of_bytes(&self, name: &str) -> Option<&Column> {
+        self.columns.iter().find(|column| column.holds_bytes && column.name == name)
+    }
+
     fn fields_of<'a>(&self, json: &'a str) -> Result<Fields<'a>, Fault> {
         let refused = |problem: &str| {
             Fault::permanent(format!("the event {json:.200} {problem}: change it with `map`"))
@@ -118,9 +138,7 @@ impl PostgresTable {
         let is_for_bytes = |piece: &str| {
             let field =
                 fields.iter().find(|it| it.1.as_bytes().as_ptr_range().contains(&piece.as_ptr()));
-            field.is_some_and(|(name, _)| {
-                self.columns.iter().any(|it| it.holds_bytes && it.name == *name)
-            })
+            field.is_some_and(|(name, _)| self.column_of_bytes(name).is_some())
         };
         let mut row = first.to_owned();
         for piece in rest.split(char::from(BYTES_MARK)) {
