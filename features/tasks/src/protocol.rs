@@ -141,7 +141,7 @@ pub(crate) struct Finished {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Referent {
     Value(Value),
-    /// An actor of an earlier release, which was a lease.
+    /// No node sends this. It keeps the number that the next variant has on the wire.
     Actor(Arc<LeaseRef>),
     Supervised(Arc<Supervised>),
 }

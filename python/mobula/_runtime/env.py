@@ -7,7 +7,6 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import Any, Union
 
-from .errors import EnvError
 from .frames import Request
 from .notes import note
 from .session import Handle, Session
@@ -107,11 +106,7 @@ def set_default(env: Env | None, inherited: str | None, session: Session) -> Non
 
 def _define(session: Session, recipe: dict[str, Any], *, is_default: bool) -> Handle:
     request = session.ask(Request.ENVIRONMENT, json.dumps(recipe).encode(), argument=int(is_default))
-    # A node of an earlier release answers with nothing, and has ignored the options that it lacks.
-    answer = bytes(request.answer()[0])
-    if not answer and (recipe["exclude"] or recipe["gitignore"]):
-        raise EnvError("the node of this program is too old to leave files out of a folder: upgrade it")
-    for warning in json.loads(answer or "[]"):
+    for warning in json.loads(bytes(request.answer()[0])):
         if warning not in _shown:
             _shown.add(warning)
             note(warning)

@@ -45,8 +45,7 @@ class Agent:
     because modules may read the variables of torchrun when they are imported, as Lightning does.
     """
 
-    def __init__(self, has_gpus: bool, imports: list[str], *_: Any) -> None:
-        """The drivers of release 0.3.0 and earlier pass further arguments."""
+    def __init__(self, has_gpus: bool, imports: list[str]) -> None:
         self.has_gpus = has_gpus
         self.attempt: _Attempt | None = None
         self.drain: DrainNotice | None = None
