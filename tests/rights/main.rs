@@ -3,6 +3,7 @@
 //! `tests/cluster/code` has the paths to running code, and `tests/python/rights.rs` a real Python driver.
 
 mod attempts;
+mod hosts;
 mod models;
 mod shop;
 mod standbys;

@@ -127,6 +127,7 @@ mod tests {
             replicas: Arc::default(),
             directory: Directory::of(&node, "idle"),
             activations: Activations::new("idle".into()),
+            denial: std::sync::Once::new(),
             introduced: true.into(),
             hurries: false.into(),
             service: |_, _| None,

@@ -164,6 +164,7 @@ impl<A: Kind<Args = String>> Extension for Keyed<A> {
             replicas: replicas.clone(),
             directory: Directory::of(&node, self.activations.label()),
             activations: self.activations.clone(),
+            denial: std::sync::Once::new(),
             introduced: false.into(),
             hurries: false.into(),
             service: Node::extension_on::<Self>,

@@ -1,11 +1,11 @@
 //! The shards of one kind on this node, and its answers to the other hosts.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{ActorRef, Kind, Reply, SpawnBoxed};
+use mobula_actors::{ActorRef, CallError, Kind, Reply, SpawnBoxed, Why};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -50,6 +50,8 @@ pub(crate) struct Shards<A: Kind> {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) activations: Arc<Activations<A::Msg>>,
+    /// Requests are repeated, but the lack of a right is logged only once.
+    pub(crate) denial: Once,
     /// Whether the view has included all hosts that the peers knew.
     pub(crate) introduced: AtomicBool,
     /// Whether the time of a drain is nearly up.
@@ -73,9 +75,7 @@ impl<A: Kind> Shards<A> {
             }
         };
         tokio::select! {
-            answer = call => answer.inspect_err(|error| {
-                tracing::debug!(target: "mobula::keyed", kind = A::NAME, %host, %error, "a host did not answer");
-            }).ok(),
+            answer = call => answer.inspect_err(|error| log_failure(A::NAME, host, error, &self.denial)).ok(),
             () = gone => None,
         }
     }
@@ -178,5 +178,17 @@ impl<A: Kind> Shards<A> {
             self.activations.evict(|other| other == shard);
         }
         true
+    }
+}
+
+fn log_failure(kind: &str, host: NodeId, error: &CallError, denial: &Once) {
+    tracing::debug!(target: "mobula::keyed", kind, %host, %error, "a host did not answer");
+    if matches!(error, CallError::Rejected(Why::Denied(_))) {
+        denial.call_once(|| {
+            tracing::warn!(
+                target: "mobula::keyed", kind, %host, %error,
+                "another host refuses this node, so its share of the keys is not served: give it that right, or do not host the kind on it"
+            );
+        });
     }
 }

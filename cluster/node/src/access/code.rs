@@ -16,6 +16,8 @@ use mobula_net::Rights;
 use super::requests::{Guard, rows_of};
 
 const PREFIX: &str = "mobula.code.";
+/// The entities that hold LangGraph's checkpoints. Journals store this name, so it cannot get the prefix.
+const MAP_KIND: &str = "mobula.map";
 
 /// Python actors share their protocol with the tasks of Rust programs, so only their kind tells them apart.
 pub(crate) const LEASE_PROTOCOL: &str = "mobula.tasks.lease/1";
@@ -27,7 +29,7 @@ pub(crate) fn is_code_protocol(name: &str) -> bool {
 
 /// Whether actors of a kind run code that their starter has sent.
 pub(crate) fn is_code_kind(kind: &str) -> bool {
-    kind == Rights::CODE || kind.starts_with(PREFIX)
+    kind == Rights::CODE || kind == MAP_KIND || kind.starts_with(PREFIX)
 }
 
 /// The answer to a sender without the right.

@@ -7,6 +7,7 @@ use mobula_actors::Engine;
 use mobula_actors::carrier::Carrier;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::Hosted;
+use mobula_net::Verb;
 
 use crate::builder::{NodeBuilder, Prepare};
 use crate::hosting::exclusive::OwnershipAuthority;
@@ -43,6 +44,13 @@ pub fn has_died(node: &Node, member: NodeId) -> bool {
 #[must_use]
 pub fn code_right(node: &Node, member: NodeId) -> Option<bool> {
     node.cluster()?.peers.code_right(member)
+}
+
+/// Returns whether a member is known to lack a right. Without a connection, that is not known.
+#[must_use]
+pub fn lacks_right(node: &Node, member: NodeId, right: Verb) -> bool {
+    let link = node.cluster().and_then(|cluster| cluster.peers.link_with_rights(member));
+    link.is_some_and(|link| link.may(right).is_err())
 }
 
 /// Frees the cores of a run on this node that waits for other work. It keeps its other resources.

@@ -21,8 +21,9 @@ use std::time::{Duration, Instant};
 use mobula_actors::ActorRef;
 use mobula_actors::id::NodeId;
 use mobula_durable::log::Log;
-use mobula_node::Node;
+use mobula_net::Verb;
 use mobula_node::keys::{Directory, VIEW_INTERVAL, View};
+use mobula_node::{Node, extension};
 use parking_lot::Mutex;
 use tokio::sync::{SetOnce, mpsc};
 use tokio::time::{sleep, timeout};
@@ -312,15 +313,21 @@ impl Term {
         let node = self.directory.node()?;
         let me = node.id()?;
         let members = node.members();
+        // The other sites would refuse the frames of a member without this right.
+        let is_of_use =
+            |host: &NodeId| *host != me && !extension::lacks_right(&node, *host, Verb::Start);
         // Each host gets at least one worker, so further hosts could not be used.
-        let others =
-            self.view.staying.iter().copied().filter(|host| *host != me).take(WORKERS_MAX - 1);
+        let others = Vec::from_iter(
+            self.view.staying.iter().copied().filter(is_of_use).take(WORKERS_MAX - 1),
+        );
         let cores = [me].into_iter().chain(others.clone()).map(|host| {
             let member = members.iter().find(|member| member.node == host);
             member.map_or(1, |member| member.cpu_milli.0.div_ceil(1_000) as usize)
         });
-        let others =
-            others.map(|host| (self.find_extension)(&node, host)).collect::<Option<_>>()?;
+        let others = others
+            .into_iter()
+            .map(|host| (self.find_extension)(&node, host))
+            .collect::<Option<_>>()?;
         Some(Hosts { node: node.downgrade(), others, cores: cores.collect() })
     }
 
