@@ -10,7 +10,7 @@ from itertools import takewhile
 from math import isfinite
 from typing import Any, Optional
 
-from .setting import CLOSED, CLOSING, GAP, REOPENED, Origin, current
+from .setting import CLOSED, CLOSING, FINAL, GAP, REOPENED, Origin, current
 from .windows import Spanned, Stats, Window, field_of
 
 REPLACEABLE_RESULTS_MAX = 1_024
@@ -68,6 +68,8 @@ class Closing(Spanned):
             pane = self._cover(start, end, index)
         else:
             current.leave_out()
+            if current.sends_once and current.allows(end):
+                current.note(FINAL, 0)
             return end
         if current.origin is not None:
             self._add_part((time, current.origin, number))

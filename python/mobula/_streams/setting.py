@@ -10,8 +10,8 @@ from random import SystemRandom
 from typing import Any, NamedTuple
 
 # What a handler and its windows leave for the stage, each with a time or a length. `CLOSING` has the field
-# on which `close` was called.
-WAKE_AT, CANCEL_WAKE, FORGET, REOPENED, GAP, CLOSED, LEFT_OUT, CLOSING = range(8)
+# on which `close` was called. `FINAL` says that an event is left out because its window is sent only once.
+WAKE_AT, CANCEL_WAKE, FORGET, REOPENED, GAP, CLOSED, LEFT_OUT, CLOSING, FINAL = range(9)
 
 
 class Origin(NamedTuple):

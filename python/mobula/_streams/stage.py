@@ -18,7 +18,19 @@ from .actors import Context
 from .entries import HIDDEN, NEVER, Entries, Entry
 from .errors import StreamStuck, explained
 from .events import encode_plain
-from .setting import CANCEL_WAKE, CLOSED, CLOSING, FORGET, GAP, LEFT_OUT, REOPENED, WAKE_AT, Origin, current
+from .setting import (
+    CANCEL_WAKE,
+    CLOSED,
+    CLOSING,
+    FINAL,
+    FORGET,
+    GAP,
+    LEFT_OUT,
+    REOPENED,
+    WAKE_AT,
+    Origin,
+    current,
+)
 
 # How many timers may fire in one round, beyond one for each key. Each takes memory until the round ends.
 TIMERS_MAX = 4 << 20
@@ -90,10 +102,12 @@ class Round:
             if entry is None or (keep and not entry.timers and time - entry.last_event >= keep):
                 entry = entries[key] = Entry(cls(), time)
             elif entry.timers and stage.has_hidden_keys and HIDDEN in entry.timers:
-                entry = entries[key] = self._revived(entry, index, time)
+                self._handle_for_hidden(index, entry, event, time)
+                continue
             entry.last_event = time
             if entry.past or index in unusual:
                 self._handle_unusual(index, entry, event, time)
+                self._obey(entry, time, index)
                 continue
             if type(entry.state) is str:
                 stage.live(key, entry)
@@ -122,6 +136,18 @@ class Round:
         }
         return [*ctx._outputs, encode_plain(report)]
 
+    def _handle_for_hidden(self, index: int, hidden: Entry, event: Any, now: int) -> None:
+        key, orders = self.ctx.key, self.ctx._orders
+        hiding = hidden.last_event, hidden.past, hidden.timers
+        entry = self.stage.entries[key] = self._revived(hidden, index, now)
+        entry.last_event = now
+        self._handle_unusual(index, entry, event, now)
+        if entry is hidden and (LEFT_OUT, 0) in orders and not self.stage.open_ends(key, entry.state):
+            # No window is left whose timer would forget the key again.
+            entry.last_event, entry.past, entry.timers = hiding
+            orders[:] = [it for it in orders if it[0] not in (WAKE_AT, CANCEL_WAKE, FORGET)]
+        self._obey(entry, now, index)
+
     def _revived(self, entry: Entry, index: int, now: int) -> Entry:
         """Only an event from before a key was forgotten finds its state."""
         time = self.unusual.get(index, [now])[0]
@@ -143,7 +169,6 @@ class Round:
         self._call(entry, now, lambda actor: actor.handle(event, self.ctx))
         self.doubts["unseen_revision"] += current.is_revision and not current.has_seen_revision
         current.origin, current.is_revision = None, False
-        self._obey(entry, now, index)
 
     def _fire_before(self, index: int, key: str, now: int) -> None:
         # Overdue timers wait for the other events of their moment, which so cause only one revision.
@@ -260,7 +285,9 @@ class Round:
             # A handler that sets no timers closes its windows by itself.
             if order == WAKE_AT or (order == REOPENED and any(it == WAKE_AT for it, _ in orders)):
                 if time <= now:
-                    self.overdue.setdefault(key, {})[time], self.now = root, now
+                    # A `wake` may count on a window, so the timer of a final one does not fire again.
+                    if (FINAL, 0) not in orders or self._has_window_to_close(entry, time):
+                        self.overdue.setdefault(key, {})[time], self.now = root, now
                 elif time not in timers:
                     timers.add(time)
                     heappush(self.stage.heap, (time, key))
@@ -277,6 +304,9 @@ class Round:
                 break
         entry.timers = timers or None
         orders.clear()
+
+    def _has_window_to_close(self, entry: Entry, time: int) -> bool:
+        return any(end <= time for end in self.stage.open_ends(self.ctx.key, entry.state))
 
     def _is_final(self) -> bool:
         """Whether what the running handler sends cannot be revised."""

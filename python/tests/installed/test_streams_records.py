@@ -377,6 +377,30 @@ class SinksThatAppend(StreamCase):
             self.assertEqual(len(dict(sums)), len(sums), cls)
             self.assertLess(self.status.left_out, self.status.late, cls)
 
+    def test_an_event_that_is_left_out_fires_no_timer_and_brings_no_forgotten_key_back(self):
+        @dataclass
+        class Trusting(Blind):
+            total: int = 0
+
+            def handle(self, sale, ctx):
+                self.total += sale["amount"]
+                Blind.handle(self, sale, ctx)
+
+            def wake(self, ctx):
+                ctx.emit({"start": self.spans.close(ctx.time).start, "sum": self.total})
+
+        class Forgetting(Trusting):
+            def wake(self, ctx):
+                Trusting.wake(self, ctx)
+                ctx.forget()
+
+        sales = zip([1, 30, 2, 31, 32, 3, 50], "ababbaa", [100, 7, 1, 0, 0, 2, 5])
+        source = self.source([{"t": at, "shop": shop, "amount": it} for at, shop, it in sales])
+        for cls, last in (Trusting, 108), (Forgetting, 5):
+            sums = self.sums(source.time("t").disorder(0).by("shop", cls), cls.__name__)
+            self.assertEqual(sums, [(0, 100), (30, 7), (50, last)])
+            self.assertEqual((self.status.left_out, self.status.bad), (2, 0))
+
     def test_a_window_stays_final_after_a_restart(self):
         source = self.source([{"t": 1, "amount": 100}, {"t": 30, "amount": 7}]).follow()
         sales = source.time("t").disorder(0).idle_after(float("inf")).by(lambda _: "", Blind)

@@ -82,6 +82,8 @@ impl<V: Merge> Panes<V> {
         let span = content.span_for(shape, time, index);
         if !content.takes(shape, time, &span, index, &setting) {
             Findings::leave_out();
+            let is_final = setting.sends_once && setting.allows(span.end);
+            Findings::note(|findings| findings.has_met_final_window |= is_final);
             return span.end;
         }
         let pane = content.cover(span, index);

@@ -113,6 +113,31 @@ impl StreamActor for Large {
     }
 }
 
+/// Counts on a window for each timer, emits a plain total, and forgets its key if it `FORGETS`.
+#[derive(Default, Serialize, Deserialize)]
+struct Trusting<const FORGETS: bool>(Tumbling<10>, i64);
+
+impl<const FORGETS: bool> StreamActor for Trusting<FORGETS> {
+    const KIND: &'static str = "trusting";
+    type In = Sale;
+    type Out = Sum;
+
+    fn handle(&mut self, (.., amount): Sale, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        self.1 += amount;
+        ctx.wake_at(self.0.add(ctx.time(), amount as f64));
+        Ok(())
+    }
+
+    fn wake(&mut self, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        let window = self.0.close(ctx.time()).unwrap();
+        ctx.emit((ctx.key().into(), window.start, window.end, self.1));
+        if FORGETS {
+            ctx.forget();
+        }
+        Ok(())
+    }
+}
+
 /// Passes results on, and looks at their revisions if it `ASKS`.
 #[derive(Default, Serialize, Deserialize)]
 struct Relay<const ASKS: bool> {}
@@ -209,6 +234,28 @@ async fn a_session_that_was_sent_stays_final_after_a_restart_and_takes_no_open_o
     topic.close();
     assert_eq!(finish(folder.path(), visits()).await.left_out, 1);
     assert_eq!(out.rows::<Sum>()[..2], [("a".into(), 0, 7, 1), ("a".into(), 8, 18, 2)]);
+}
+
+/// AT-4.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_that_is_left_out_fires_no_timer_and_brings_no_forgotten_key_back() {
+    let topic = Topic::of([
+        (1, "a", 100),
+        (30, "b", 7),
+        (2, "a", 1),
+        (31, "b", 0),
+        (32, "b", 0),
+        (3, "a", 2),
+        (50, "a", 5),
+    ]);
+    for (stream, last) in
+        [(keyed::<Trusting<false>>(&topic), 108), (keyed::<Trusting<true>>(&topic), 5)]
+    {
+        let out = MemoryTable::new("out");
+        let status = run(stream.write(out.sink())).await.unwrap();
+        let totals = Vec::from_iter(out.rows::<Sum>().iter().map(|it| (it.1, it.3)));
+        assert_eq!((totals, status.left_out), (vec![(0, 100), (30, 7), (50, last)], 2));
+    }
 }
 
 /// AT-3.

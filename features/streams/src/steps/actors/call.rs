@@ -11,7 +11,7 @@ use crate::actor::{StreamActor, StreamContext};
 use crate::batch::{Event, Place, Stamp};
 use crate::error::{Halt, catch_panic};
 use crate::steps::scope::SKIPPED;
-use crate::steps::table::{Occasion, State};
+use crate::steps::table::{Hiding, Occasion, State};
 use crate::steps::{Doubt, Scope};
 use crate::time::Millis;
 use crate::windows::{Findings, Setting};
@@ -36,6 +36,10 @@ impl<A: StreamActor> KeyedActors<A> {
     ) -> Result<(), Halt> {
         let (Self { table, ctx, tick, name, .. }, stamp) = (&mut *self, call.stamp);
         let is_checked = scope.repairs.checks(A::KIND, &ctx.key, tick.number);
+        let hiding = match call.occasion {
+            Occasion::Event { now, time } if time < now => table.hiding(&ctx.key, now, time),
+            _ => None,
+        };
         let (state, lost_until) = table.touch(&ctx.key, call.occasion);
         if scope.is_skipped(stamp, Place::Handler) {
             self.skip(call, scope);
@@ -68,7 +72,7 @@ impl<A: StreamActor> KeyedActors<A> {
         } else if is_usual && findings.is_none() && ctx.orders.is_empty() {
             self.pass_on(stamp);
         } else {
-            self.conclude(call, findings, scope);
+            self.conclude(call, findings, hiding, scope);
         }
         Ok(())
     }
@@ -86,7 +90,13 @@ impl<A: StreamActor> KeyedActors<A> {
     }
 
     #[inline(never)]
-    fn conclude(&mut self, call: &Call<'_>, findings: Option<Box<Findings>>, scope: &mut Scope) {
+    fn conclude(
+        &mut self,
+        call: &Call<'_>,
+        findings: Option<Box<Findings>>,
+        hiding: Option<Hiding>,
+        scope: &mut Scope,
+    ) {
         let findings = findings.map(|findings| *findings).unwrap_or_default();
         let is_revision = call.stamp.origin().is_some_and(|origin| origin.revision > 0);
         let has_own_result = self.ctx.outputs.len() > self.ctx.results.len();
@@ -116,7 +126,13 @@ impl<A: StreamActor> KeyedActors<A> {
         if findings.has_asked_for_revision || (sends_once && call.is_timer()) {
             self.outputs.range_mut(first..).for_each(|event| event.stamp.expect_revision());
         }
-        if !self.ctx.orders.is_empty() {
+        if let Some(hiding) = hiding
+            && findings.is_left_out
+            && self.open_ends().is_empty()
+        {
+            // No window is left whose timer would forget the key again (AT-4).
+            self.table.hide_again(&self.ctx.key, hiding);
+        } else if !self.ctx.orders.is_empty() {
             self.obey(call, &findings, scope);
         }
     }

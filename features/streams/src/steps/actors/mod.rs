@@ -7,6 +7,7 @@
 //! - **AT-1** Before an event is handled, all timers of its key up to and including its time have fired.
 //! - **AT-2** After the end of the input, the timers of a key set further ones only if that comes to an end.
 //! - **AT-3** A late event takes no timer away from an open window of its key.
+//! - **AT-4** An event that is left out brings no forgotten key back, and fires no timer of a final window again.
 
 mod call;
 mod orders;

@@ -49,6 +49,9 @@ impl<A: StreamActor> KeyedActors<A> {
             return;
         }
         self.ctx.orders.splice(0..0, findings.reopened.iter().copied().map(Order::WakeAt));
+        if findings.has_met_final_window {
+            self.drop_timers_without_window(call.stamp.time);
+        }
         if call.is_timer() && call.stamp.time > self.tick.watermark && !self.timers_end() {
             self.ctx.orders.retain(|order| order.timer().is_none());
             self.name.doubt(Doubt::EndlessTimers, 1, scope);
@@ -58,16 +61,28 @@ impl<A: StreamActor> KeyedActors<A> {
     /// A handler that cancels its previous timer does not expect an earlier event. That timer stays if it is
     /// at the end of an open window, or would be moved to before one (AT-3).
     fn spare_timers_of_windows(&mut self) {
-        let (State::Live(actor), _) = self.table.touch(&self.ctx.key, Occasion::Timer) else {
-            return;
-        };
-        // The next checkpoint reports a state that cannot be stored.
-        let ends = open_ends(|| _ = stored(actor));
+        let ends = self.open_ends();
         let latest = self.ctx.orders.iter().filter_map(Order::timer).max().unwrap_or(Millis::MAX);
         let is_needed = |time| ends.iter().any(|&end| end == time || (latest < end && end < time));
         self.ctx
             .orders
             .retain(|order| !matches!(order, Order::CancelWake(time) if is_needed(*time)));
+    }
+
+    /// A `wake` may count on a window, so no overdue timer is set that could close none (AT-4).
+    fn drop_timers_without_window(&mut self, now: Millis) {
+        let ends = self.open_ends();
+        let is_of_use = |time| time > now || ends.iter().any(|&end| end <= time);
+        self.ctx.orders.retain(|order| order.timer().is_none_or(is_of_use));
+    }
+
+    /// Returns the ends of the open windows of the current key.
+    pub(super) fn open_ends(&mut self) -> Vec<Millis> {
+        let (State::Live(actor), _) = self.table.touch(&self.ctx.key, Occasion::Timer) else {
+            return Vec::new();
+        };
+        // The next checkpoint reports a state that cannot be stored.
+        open_ends(|| _ = stored(actor))
     }
 
     fn has_timers(&self) -> bool {

@@ -34,6 +34,13 @@ pub(super) struct Past {
     pub(super) hidden_at: Millis,
 }
 
+/// What it takes to hide a key again just as it was.
+#[derive(Clone, Copy)]
+pub(crate) struct Hiding {
+    pub(super) last_event: Millis,
+    pub(super) past: Option<Past>,
+}
+
 /// How long a key outlives its last event, in event time.
 #[derive(Clone, Copy)]
 pub(super) struct Lifetimes {

@@ -19,8 +19,8 @@ use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
 use smallvec::SmallVec;
 
-pub(crate) use self::entry::State;
 use self::entry::{Entry, HIDDEN, Lifetimes};
+pub(crate) use self::entry::{Hiding, State};
 use super::Holdings;
 use crate::actor::Order;
 use crate::format::{SHARDS, shard_of};
@@ -145,6 +145,20 @@ impl<S> StateTable<S> {
         for time in std::mem::take(&mut entry.timers) {
             self.timers.remove(&(time, key.to_owned()));
         }
+        self.apply(key, Order::WakeAt(HIDDEN));
+    }
+
+    /// Returns how a key is hidden, if an event of this `time` finds its state at `now`.
+    pub(crate) fn hiding(&self, key: &str, now: Millis, time: Millis) -> Option<Hiding> {
+        let entry = self.shards[usize::from(shard_of(key))].entries.get(key.as_bytes())?;
+        (entry.is_hidden() && time < entry.last_event && !entry.has_expired(self.lifetimes, now))
+            .then(|| Hiding { last_event: entry.last_event, past: entry.past.as_deref().copied() })
+    }
+
+    /// Hides a key again that an event has just revealed.
+    pub(crate) fn hide_again(&mut self, key: &str, hiding: Hiding) {
+        let Some(entry) = self.entry(key) else { return };
+        (entry.last_event, entry.past) = (hiding.last_event, hiding.past.map(Box::new));
         self.apply(key, Order::WakeAt(HIDDEN));
     }
 
