@@ -202,6 +202,12 @@ class Renaming(unittest.TestCase):
         )
         self.assertRegex(*warnings, "has `cents`.* lacks `paid`")
 
+    def test_the_argument_of_a_waiting_call_is_refused_if_a_field_looks_renamed(self):
+        old, new = define("dataclass", "Payment", cents=0), define("dataclass", "Payment", paid=0)
+        data = values.encode_argument(old(500), old, "it")
+        self.assertEqual(values.decode_argument(data, old), old(500))
+        self.assertRaisesRegex(Mismatch, "lacks `paid`", values.decode_argument, data, new)
+
     def test_a_value_of_the_first_format_is_read_with_a_warning_at_any_depth(self):
         data = values.packed({"orders": [{"cents": 500}, {"cents": 7}]})
         for inner, outer in product(DEFINITIONS, repeat=2):

@@ -115,7 +115,7 @@ async def _run(
     if (function := entity.methods.get(method)) is None:
         raise LookupError(f"the code of this node has no method `{method}`")
     named = {
-        name: _decoded(values.decode, bytes(data), values.annotation_of(function, name), f"`{name}`")
+        name: _decoded(values.decode_argument, bytes(data), values.annotation_of(function, name), f"`{name}`")
         for name, data in values.unpacked(arguments).items()
     }
     instance, kept = _instance(entity, state)

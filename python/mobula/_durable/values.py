@@ -110,6 +110,14 @@ def decode(data: bytes, kind: Any, warn: Warn | None = None) -> Any:
     return _read_stored(stored, kind, Reading(STORED_WITH_NAMES if has_names else STORED_IN_FORMAT_1), warn)
 
 
+def decode_argument(data: bytes, kind: Any) -> Any:
+    """Reads what `encode_argument` has written, where a lack of names is no sign of format 1 (PV-4)."""
+    if kind is Any:
+        return unpacked(data)
+    stored, has_names = _stored(data)
+    return _read_stored(stored, kind, Reading(Rules(has_names)), None)
+
+
 def decode_sent(data: bytes, kind: Any, *, is_new: bool, warn: Warn | None = None) -> Any:
     """Like `decode`, for a signal, an input or the output of a child, which may come from JSON or from Rust.
 
