@@ -131,10 +131,11 @@ def _reduce_small(array: Any) -> Any:
     if array.nbytes >= INLINE_BYTES_MAX or array.dtype.hasobject or not array.dtype.itemsize:
         return None
     order = "F" if array.flags.fnc else "C"
-    return _aligned, (array.tobytes(order), array.dtype, array.shape, order)
+    return _read_only, (array.tobytes(order), array.dtype, array.shape, order)
 
 
-def _aligned(data: bytes, dtype: Any, shape: tuple[int, ...], order: str) -> Any:
+def _read_only(data: bytes, dtype: Any, shape: tuple[int, ...], order: str) -> Any:
+    """Returns an aligned array, which is writable. The pickles and the workers of 0.4.0 need this name."""
     numpy = import_module("numpy")
     room = numpy.empty(len(data) + pickling.ALIGNMENT, "u1")
     start = -room.__array_interface__["data"][0] % pickling.ALIGNMENT
