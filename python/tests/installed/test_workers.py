@@ -16,6 +16,7 @@ from unittest import mock
 from urllib.request import urlopen
 
 import mobula
+import mobula.serving
 import skips
 from mobula._runtime.driver import find_binary
 from served import Served
@@ -267,6 +268,21 @@ class Daemons(TestCase):
         mobula.shutdown()
         eventually(lambda: not any(map(is_running, daemons)))
 
+    def test_the_daemon_of_a_replica_ends_when_its_service_stops(self):
+        """PL-4."""
+
+        class Starter:
+            def start(self) -> int:
+                return subprocess.Popen(["sleep", "600"], start_new_session=True).pid
+
+        mobula.init(cpus=1)
+        self.addCleanup(mobula.shutdown)
+        with mobula.serving.start(Starter, listen=0) as service:
+            with urlopen(f"{service.url}/start", b"{}") as answer:
+                daemon = json.load(answer)
+            self.assertTrue(is_running(daemon))
+        eventually(lambda: not is_running(daemon))
+
     def test_the_daemon_of_a_task_ends_after_a_crash_or_with_the_node_and_is_logged(self):
         """PL-4."""
         script = self.folder / "daemons.py"
@@ -285,7 +301,7 @@ class Daemons(TestCase):
             self.assertTrue(is_running(spared))
             _, log = driver.communicate(timeout=PATIENCE_S)
         eventually(lambda: not is_running(spared))
-        self.assertRegex(log, rf"process {orphan} \(sleep\).* because that worker crashed")
+        self.assertRegex(log, rf"process {orphan} \(sleep\).* with that worker")
         self.assertRegex(log, rf"process {spared} \(sleep\).* with its node")
 
 

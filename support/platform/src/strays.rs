@@ -12,7 +12,7 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use crate::is_portable;
 
 /// A shell does the work, because it has to outlive a killed parent. It gets the beginning of the marks as
-/// its argument, and a line with the ids of children whenever some have crashed. It reports only after it has
+/// its argument, and a line with the ids of children whenever some have ended. It reports only after it has
 /// killed, since its output may be blocked.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM PIPE TTOU
@@ -28,7 +28,7 @@ sweep() {
     done 2>/dev/null
     printf %s "$report"
 }
-while read -r children; do sweep "$children" '' 'because that worker crashed or was killed'; done
+while read -r children; do sweep "$children" '' 'with that worker'; done
 sweep '[0-9]+' 'mobula: ' 'with its node' >&2
 "#;
 

@@ -4,7 +4,8 @@
 //! - **PL-1** No file of the user replaces a module of the standard library that Mobula or a package imports.
 //! - **PL-2** A process inherits the variables of its node, except for the node's identity and secrets.
 //! - **PL-3** What a process prints is logged under the name of its owner, and `ps` shows that name.
-//! - **PL-4** What a process starts ends with it. In a session of its own, it ends after a crash or with the node.
+//! - **PL-4** What a process starts ends with it, even in a session of its own. Only the daemon of a task outlives
+//!   a worker that ends in order.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

@@ -57,11 +57,11 @@ impl Drop for MemoryGuard {
     }
 }
 
-/// Ends what crashed processes have left behind, and keeps an old kill by the kernel from being taken for the
-/// cause of a later end.
+/// Ends what processes have left behind, and keeps an old kill by the kernel from being taken for the cause
+/// of a later end.
 async fn follow_ends(roster: &Roster) {
     loop {
-        strays::sweep(&roster.take_crashed());
+        strays::sweep(&roster.take_ended());
         roster.kernel_has_just_killed();
         sleep(INTERVAL_MAX).await;
     }

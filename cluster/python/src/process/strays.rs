@@ -1,6 +1,4 @@
-//! Ends what a Python process has started in another process group, such as with `start_new_session=True`,
-//! when that process has crashed or the node ends. An orderly end spares it: the node retires workers whenever it
-//! likes, and the program may still need their daemons.
+//! Ends what a Python process has started in another process group, such as with `start_new_session=True` (PL-4).
 //!
 //! Each Python process gets a token of this program, and marks the environment of its children with that
 //! and its own id; see `python/mobula/_launch.py`.
@@ -29,11 +27,11 @@ pub(super) fn variable() -> Option<(&'static str, &'static str)> {
 }
 
 /// Ends what these processes have left behind.
-pub(super) fn sweep(crashed: &[u32]) {
+pub(super) fn sweep(ended: &[u32]) {
     // A node that has started no process needs no sweeper.
-    if !crashed.is_empty()
+    if !ended.is_empty()
         && let Some((_, sweeper)) = &*SWEEPER
     {
-        sweeper.sweep(crashed);
+        sweeper.sweep(ended);
     }
 }

@@ -97,8 +97,8 @@ impl Worker {
             Process::Started(child) => child.wait().await.ok()?,
             Process::Forked(forked) => forked.wait().await.ok()?,
         };
-        let listing = self.handle.listing.lock().take();
-        listing.iter().for_each(|listing| listing.note_end(status));
+        let mut listing = self.handle.listing.lock().take();
+        listing.iter_mut().for_each(|listing| listing.note_end(status));
         let verdict = listing.and_then(|listing| listing.memory_verdict(status));
         Some(verdict.unwrap_or_else(|| format!("ended with {status}")))
     }
@@ -134,11 +134,6 @@ impl WorkerHandle {
     /// Kills the process and those that it has started.
     pub fn kill(&self) {
         self.group.kill();
-    }
-
-    /// Makes its daemons end as after a crash, however the process itself ends.
-    pub fn end_daemons(&self) {
-        self.listing.lock().iter().for_each(Listing::count_as_crashed);
     }
 
     /// Records what the process does from now on, and for whom.

@@ -21,8 +21,8 @@ const CENSUS_AGE_MIN: Duration = Duration::from_millis(900);
 const CENSUS_AGE_FACTOR: u32 = 30;
 /// How long after a kill by the kernel the end of a process by SIGKILL is put down to it.
 const KERNEL_KILL_WINDOW: Duration = Duration::from_secs(3);
-/// A node on which nobody asks for crashed processes remembers only this many.
-const CRASHED_MAX: usize = 4_096;
+/// A node on which nobody asks for ended processes remembers only this many.
+const ENDED_MAX: usize = 4_096;
 const TICK: Duration = Duration::from_millis(10);
 
 /// What a process does. Work that is cheaper to repeat comes first.
@@ -62,14 +62,15 @@ pub struct Roster {
     /// The number of kills by the kernel, and when it was last seen to rise.
     kernel_kills: Mutex<(Option<u64>, Option<Instant>)>,
     listed: Notify,
-    /// The processes with a purpose that have crashed since they were last asked for.
-    crashed: Mutex<Vec<u32>>,
+    /// The result of the next [`Roster::take_ended`].
+    ended: Mutex<Vec<u32>>,
 }
 
 /// Keeps a process in the roster.
 pub struct Listing {
     roster: Arc<Roster>,
     entry: Arc<Entry>,
+    has_crashed: bool,
 }
 
 /// What the processes of a node have used.
@@ -134,7 +135,7 @@ impl Roster {
         let entry = Arc::new(Entry { pid, kill, purpose, verdict: Mutex::default(), previous });
         self.entries.lock().insert(pid, entry.clone());
         self.listed.notify_one();
-        Listing { roster: self, entry }
+        Listing { roster: self, entry, has_crashed: false }
     }
 
     /// Whether no process is listed.
@@ -196,9 +197,10 @@ impl Roster {
         noticed.is_some_and(|noticed| noticed.elapsed() < KERNEL_KILL_WINDOW)
     }
 
-    /// Returns the processes with a purpose that have crashed or were killed since the last call.
-    pub fn take_crashed(&self) -> Vec<u32> {
-        mem::take(&mut *self.crashed.lock())
+    /// Returns the processes with a purpose that have ended since the last call, so that their daemons can be
+    /// ended too. A worker for tasks counts only if it has crashed, since the node retires those whenever it likes.
+    pub fn take_ended(&self) -> Vec<u32> {
+        mem::take(&mut *self.ended.lock())
     }
 
     fn entries(&self) -> Vec<Arc<Entry>> {
@@ -213,18 +215,8 @@ impl Listing {
     }
 
     /// Records how the process has ended. Anything but a success counts as a crash.
-    pub fn note_end(&self, status: ExitStatus) {
-        if !status.success() {
-            self.count_as_crashed();
-        }
-    }
-
-    /// Adds the process to those of [`Roster::take_crashed`], if it has a purpose.
-    pub fn count_as_crashed(&self) {
-        let mut crashed = self.roster.crashed.lock();
-        if self.entry.purpose.lock().is_some() && crashed.len() < CRASHED_MAX {
-            crashed.push(self.entry.pid);
-        }
+    pub fn note_end(&mut self, status: ExitStatus) {
+        self.has_crashed = !status.success();
     }
 
     /// If the process has a purpose and was killed for lack of memory, logs that and returns the rest of a
@@ -273,13 +265,20 @@ impl Default for Roster {
             latest: Mutex::default(),
             kernel_kills: Mutex::new((pressure::kernel_kills(), None)),
             listed: Notify::new(),
-            crashed: Mutex::default(),
+            ended: Mutex::default(),
         }
     }
 }
 
 impl Drop for Listing {
     fn drop(&mut self) {
+        let work = self.entry.purpose.lock().as_ref().map(|purpose| purpose.work);
+        if work.is_some_and(|work| self.has_crashed || !matches!(work, Work::Idle | Work::Task)) {
+            let mut ended = self.roster.ended.lock();
+            if ended.len() < ENDED_MAX {
+                ended.push(self.entry.pid);
+            }
+        }
         let mut entries = self.roster.entries.lock();
         // The id may already belong to a newer process.
         if entries.get(&self.entry.pid).is_some_and(|entry| Arc::ptr_eq(entry, &self.entry)) {

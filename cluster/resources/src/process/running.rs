@@ -142,7 +142,7 @@ impl ChildProcess {
         self.ended().await;
         let mut launched = self.launched.take().ok_or(io::ErrorKind::NotFound)?;
         let status = self.group.0.reap(&mut launched.child)?;
-        self.listing.iter().for_each(|listing| listing.note_end(status));
+        self.listing.iter_mut().for_each(|listing| listing.note_end(status));
         Ok(status)
     }
 

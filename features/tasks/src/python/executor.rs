@@ -212,11 +212,7 @@ impl Python {
             Order::Run(assignment) => self.accept(assignment),
             Order::Cancel(id, mode) => self.cancel(id, mode),
             Order::Close if self.runs_tasks() => self.is_closed = true,
-            Order::Close => {
-                // The process of a killed actor exits in order, which alone would spare them.
-                self.worker.process.end_daemons();
-                return Err(Death::Dismissed(WAS_KILLED));
-            }
+            Order::Close => return Err(Death::Dismissed(WAS_KILLED)),
             Order::Leave => self.leave(),
             Order::Interrupt => self.interrupt(),
         }
