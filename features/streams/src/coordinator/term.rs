@@ -313,9 +313,10 @@ impl Term {
         let node = self.directory.node()?;
         let me = node.id()?;
         let members = node.members();
-        // The other sites would refuse the frames of a member without this right.
+        // The other sites would refuse the frames of a member without these rights.
+        let lacks = |host, right| extension::lacks_right(&node, host, right);
         let is_of_use =
-            |host: &NodeId| *host != me && !extension::lacks_right(&node, *host, Verb::Start);
+            |&host: &NodeId| host != me && !lacks(host, Verb::Start) && !lacks(host, Verb::Message);
         // Each host gets at least one worker, so further hosts could not be used.
         let others = Vec::from_iter(
             self.view.staying.iter().copied().filter(is_of_use).take(WORKERS_MAX - 1),
