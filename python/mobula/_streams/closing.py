@@ -69,7 +69,7 @@ class Closing(Spanned):
         else:
             current.leave_out()
             if current.sends_once and current.allows(end):
-                current.note(FINAL, 0)
+                current.note(FINAL, end)
             return end
         if current.origin is not None:
             self._add_part((time, current.origin, number))

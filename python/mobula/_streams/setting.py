@@ -10,7 +10,7 @@ from random import SystemRandom
 from typing import Any, NamedTuple
 
 # What a handler and its windows leave for the stage, each with a time or a length. `CLOSING` has the field
-# on which `close` was called. `FINAL` says that an event is left out because its window is sent only once.
+# on which `close` was called. `FINAL` has the end of a window that was sent once and has left the event out.
 WAKE_AT, CANCEL_WAKE, FORGET, REOPENED, GAP, CLOSED, LEFT_OUT, CLOSING, FINAL = range(9)
 
 

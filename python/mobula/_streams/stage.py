@@ -70,11 +70,14 @@ class Round:
         unusual: list[list[Any]],
         skipped_timers: list[list[Any]],
         checked_keys: list[str] | None,
+        unexpected: Iterable[int] = (),
     ) -> None:
         self.stage, self.count, self.ctx = stage, count, Context()
         self.watermark, self.until = watermark, until
         #: The own time and the origin of each event that is late or has one, and whether it is skipped.
         self.unusual = {index: rest for index, *rest in unusual}
+        #: The events that are revisions of which no earlier stage has taken notice.
+        self.unexpected = set(unexpected)
         self.skipped_timers = skipped_timers
         #: The keys whose states are checked after each handler. None stands for all.
         self.checked_keys = checked_keys
@@ -166,7 +169,8 @@ class Round:
             return
         current.origin = origin and Origin(**origin)
         current.is_revision, current.has_seen_revision = bool(origin and origin["revision"]), False
-        self._call(entry, now, lambda actor: actor.handle(event, self.ctx))
+        is_unasked = current.sends_once and index in self.unexpected
+        self._call(entry, now, lambda actor: actor.handle(event, self.ctx), is_unasked=is_unasked)
         self.doubts["unseen_revision"] += current.is_revision and not current.has_seen_revision
         current.origin, current.is_revision = None, False
 
@@ -242,7 +246,10 @@ class Round:
             doubts["repeated_timer"] += len(ctx._outputs) - len(ctx._results) > without_window
         return current.has_later_window
 
-    def _call(self, entry: Entry, now: int, handler: Callable[[Any], object]) -> None:
+    def _call(
+        self, entry: Entry, now: int, handler: Callable[[Any], object], *, is_unasked: bool = False
+    ) -> None:
+        """If the event `is_unasked`, it is a revision that counts only if the handler takes notice of it."""
         stage, key = self.stage, self.ctx.key
         is_checked = self.checked_keys is None or key in self.checked_keys
         before = None
@@ -250,9 +257,14 @@ class Round:
         current.lost_until = entry.past[0] if entry.past else None
         try:
             actor = stage.live(key, entry)
-            before = stage.encoded(key, actor, copy(entry.kept)) if is_checked else None
+            before = stage.encoded(key, actor, copy(entry.kept)) if is_checked or is_unasked else None
             refusal = self._refusal_of(handler, actor)
-            if (
+            if is_unasked and not current.has_seen_revision:
+                # The state has counted the window a second time.
+                entry.state, refusal = before, None
+                self._undo_context()
+                current.leave_out()
+            elif (
                 is_checked
                 and (size := len(stage.encoded(key, actor, copy(entry.kept)).encode())) > STATE_BYTES_MAX
             ):
@@ -276,18 +288,21 @@ class Round:
 
     def _obey(self, entry: Entry, now: int, root: int) -> None:
         key, orders, timers = self.ctx.key, self.ctx._orders, entry.timers or set()
+        final_ends = None
         if len(orders) > 1 or (orders and orders[0][0] == LEFT_OUT):
             self.doubts["left_out"] += (LEFT_OUT, 0) in orders
+            final_ends = [end for order, end in orders if order == FINAL]
             self._seal_windows()
         if self.ctx.time < now and any(it == CANCEL_WAKE for it, _ in orders):
             self._spare_timers_of_windows(entry)
         for order, time in orders:
             # A handler that sets no timers closes its windows by itself.
             if order == WAKE_AT or (order == REOPENED and any(it == WAKE_AT for it, _ in orders)):
-                if time <= now:
+                if final_ends and time <= max(now, *final_ends) and not self._has_window(entry, time):
                     # A `wake` may count on a window, so the timer of a final one does not fire again.
-                    if (FINAL, 0) not in orders or self._has_window_to_close(entry, time):
-                        self.overdue.setdefault(key, {})[time], self.now = root, now
+                    continue
+                if time <= now:
+                    self.overdue.setdefault(key, {})[time], self.now = root, now
                 elif time not in timers:
                     timers.add(time)
                     heappush(self.stage.heap, (time, key))
@@ -305,7 +320,8 @@ class Round:
         entry.timers = timers or None
         orders.clear()
 
-    def _has_window_to_close(self, entry: Entry, time: int) -> bool:
+    def _has_window(self, entry: Entry, time: int) -> bool:
+        """Whether a timer at this time could close one."""
         return any(end <= time for end in self.stage.open_ends(self.ctx.key, entry.state))
 
     def _is_final(self) -> bool:
@@ -347,8 +363,11 @@ class Round:
         return self.endings[key]
 
     def _set_aside(self, reason: str) -> None:
+        self.bad.append((self.ctx._cause, reason))
+        self._undo_context()
+
+    def _undo_context(self) -> None:
         ctx = self.ctx
-        self.bad.append((ctx._cause, reason))
         while ctx._causes and ctx._causes[-1] == ctx._cause:
             del ctx._causes[-1], ctx._outputs[-1]
             ctx._results.pop(len(ctx._outputs), None)

@@ -401,6 +401,18 @@ class SinksThatAppend(StreamCase):
             self.assertEqual(sums, [(0, 100), (30, 7), (50, last)])
             self.assertEqual((self.status.left_out, self.status.bad), (2, 0))
 
+    def test_a_plain_total_of_windows_counts_no_revision_that_nobody_has_asked_for(self):
+        @dataclass
+        class Total:
+            sum: float = 0
+
+            def handle(self, result, ctx):
+                self.sum += result["sum"]
+                ctx.emit({**result, "sum": self.sum})
+
+        totals = self.sums(self.sales(Blind).by(lambda _: "", Total))
+        self.assertEqual((totals, self.status.left_out), ([(0, 100), (30, 107)], 1))
+
     def test_a_window_stays_final_after_a_restart(self):
         source = self.source([{"t": 1, "amount": 100}, {"t": 30, "amount": 7}]).follow()
         sales = source.time("t").disorder(0).idle_after(float("inf")).by(lambda _: "", Blind)

@@ -82,8 +82,9 @@ impl<V: Merge> Panes<V> {
         let span = content.span_for(shape, time, index);
         if !content.takes(shape, time, &span, index, &setting) {
             Findings::leave_out();
-            let is_final = setting.sends_once && setting.allows(span.end);
-            Findings::note(|findings| findings.has_met_final_window |= is_final);
+            if setting.sends_once && setting.allows(span.end) {
+                Findings::note(|it| it.final_end = it.final_end.max(Some(span.end)));
+            }
             return span.end;
         }
         let pane = content.cover(span, index);

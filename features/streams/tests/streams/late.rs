@@ -138,6 +138,26 @@ impl<const FORGETS: bool> StreamActor for Trusting<FORGETS> {
     }
 }
 
+/// Adds results up without a window.
+#[derive(Default, Serialize, Deserialize)]
+struct PlainTotal(i64);
+
+impl StreamActor for PlainTotal {
+    const KIND: &'static str = "plain-total";
+    type In = Sum;
+    type Out = Sum;
+
+    fn handle(
+        &mut self,
+        (key, start, end, sum): Sum,
+        ctx: &mut StreamContext<Self>,
+    ) -> Result<(), Fault> {
+        self.0 += sum;
+        ctx.emit((key, start, end, self.0));
+        Ok(())
+    }
+}
+
 /// Passes results on, and looks at their revisions if it `ASKS`.
 #[derive(Default, Serialize, Deserialize)]
 struct Relay<const ASKS: bool> {}
@@ -156,7 +176,7 @@ impl<const ASKS: bool> StreamActor for Relay<ASKS> {
     }
 }
 
-/// PN-4.
+/// PN-4, AT-5.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sink_that_only_appends_gets_revisions_only_from_a_program_that_expects_them() {
     let topic = Topic::of([(1, "a", 101), (30, "a", 0), (2, "a", 1), (3, "a", -2)]);
@@ -176,6 +196,7 @@ async fn a_sink_that_only_appends_gets_revisions_only_from_a_program_that_expect
         (tills().lateness(Duration::from_secs(1)), revised, 0),
         (tills().write(function), once, 1),
         (tills().by::<Relay<false>>(all), once, 1),
+        (tills().by::<PlainTotal>(all), &[101, 101], 1),
         (tills().by::<Relay<true>>(all), revised, 0),
         (keyed::<Large>(&small_at_first).by::<Relay<false>>(all), &[108, 109], 0),
         (keyed::<Large>(&small_at_first), &[108, 109], 0),

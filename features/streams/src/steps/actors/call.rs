@@ -53,7 +53,8 @@ impl<A: StreamActor> KeyedActors<A> {
             }
             Err(why) => return Err(Halt::of_key(A::KIND, &ctx.key, why)),
         };
-        let before = is_checked.then(|| stored(actor).ok()).flatten();
+        let is_unasked = stamp.is_unexpected_revision() && scope.sends_once[name.number];
+        let mut before = (is_checked || is_unasked).then(|| stored(actor).ok()).flatten();
         scope.watch.enter(stamp);
         ctx.begin(stamp.own_time(), call.is_timer());
         let is_usual = stamp.is_plain() && lost_until.is_none();
@@ -62,7 +63,12 @@ impl<A: StreamActor> KeyedActors<A> {
         let findings = Findings::take();
         drop(setting);
         let handled = handled.map_err(|panic| crashed(A::KIND, &ctx.key, stamp, &panic))?;
-        if let Some(before) = before
+        let is_unseen = is_unasked && !findings.as_ref().is_some_and(|it| it.has_seen_revision);
+        if let Some(before) = before.take_if(|_| is_unseen) {
+            // The state has counted the window a second time (AT-5).
+            *state = State::Stored(before.into());
+            name.doubt(Doubt::LeftOut, 1, scope);
+        } else if let Some(before) = before.filter(|_| is_checked)
             && let Err(why) = stored(actor)
         {
             *state = State::Stored(before.into());

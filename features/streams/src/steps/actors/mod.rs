@@ -8,6 +8,7 @@
 //! - **AT-2** After the end of the input, the timers of a key set further ones only if that comes to an end.
 //! - **AT-3** A late event takes no timer away from an open window of its key.
 //! - **AT-4** An event that is left out brings no forgotten key back, and fires no timer of a final window again.
+//! - **AT-5** In a stage that sends its windows once, a revision of which no code takes notice changes no state.
 
 mod call;
 mod orders;

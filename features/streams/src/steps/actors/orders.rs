@@ -49,8 +49,8 @@ impl<A: StreamActor> KeyedActors<A> {
             return;
         }
         self.ctx.orders.splice(0..0, findings.reopened.iter().copied().map(Order::WakeAt));
-        if findings.has_met_final_window {
-            self.drop_timers_without_window(call.stamp.time);
+        if let Some(end) = findings.final_end {
+            self.drop_timers_without_window(end.max(call.stamp.time));
         }
         if call.is_timer() && call.stamp.time > self.tick.watermark && !self.timers_end() {
             self.ctx.orders.retain(|order| order.timer().is_none());
@@ -69,10 +69,10 @@ impl<A: StreamActor> KeyedActors<A> {
             .retain(|order| !matches!(order, Order::CancelWake(time) if is_needed(*time)));
     }
 
-    /// A `wake` may count on a window, so no overdue timer is set that could close none (AT-4).
-    fn drop_timers_without_window(&mut self, now: Millis) {
+    /// A `wake` may count on a window, so up to a time, no timer is set that could close none (AT-4).
+    fn drop_timers_without_window(&mut self, until: Millis) {
         let ends = self.open_ends();
-        let is_of_use = |time| time > now || ends.iter().any(|&end| end <= time);
+        let is_of_use = |time| time > until || ends.iter().any(|&end| end <= time);
         self.ctx.orders.retain(|order| order.timer().is_none_or(is_of_use));
     }
 
