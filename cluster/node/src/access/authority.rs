@@ -258,6 +258,9 @@ mod tests {
 
         let end = HostingMsg::End { actor, epoch: Some(Epoch(1)), exit: Exit::Killed, kill: true };
         assert_eq!(end.check(twin, &scene.cluster.hosting), Err(Violation::NotHome(actor)));
+        let heir = stranger(9);
+        scene.cluster.routing.successors.enter(twin, heir);
+        assert_eq!(end.check(heir, &scene.cluster.hosting), Err(Violation::NotHome(actor)));
         assert_eq!(end.check(me, &scene.cluster.hosting), Ok(()));
     }
 

@@ -313,11 +313,10 @@ impl Hosting {
     /// that created it, or a successor of that node.
     fn is_home(&self, from: NodeId, actor: ActorId) -> Result<Option<Epoch>, Violation> {
         let is_successor = self.routing.successors.is_successor(from, actor);
+        let creator = self.routing.successors.maker(actor).filter(|_| is_successor).unwrap_or(from);
         // A member chooses its boot number, and so can give itself the origin of this node.
-        let is_own = actor.origin == origin_of(self.peers.id);
-        let is_creator =
-            if is_own { from == self.peers.id } else { actor.origin == origin_of(from) };
-        if !is_creator && !is_successor {
+        let is_twin = creator != self.peers.id && actor.origin == origin_of(self.peers.id);
+        if actor.origin != origin_of(creator) || is_twin {
             return Err(Violation::NotHome(actor));
         }
         let hosted = self.running().get(&actor).map(|hosted| (hosted.home, hosted.epoch));
