@@ -163,11 +163,11 @@ impl Graph {
     }
 
     /// Whether a window of a stage is final once it has been sent by code that did not look at its revision. That
-    /// is so if the stage writes to a sink, and neither that nor any later one could make use of a revision.
+    /// is so if the stage leads to sinks, and none of them could make use of a revision.
     pub(crate) fn sends_once(&self, stage: usize) -> bool {
         let later = || self.writes.iter().filter(|(stages, _)| *stages > stage);
         !self.lateness.is_stated
-            && later().any(|(stages, _)| *stages == stage + 1)
+            && later().next().is_some()
             && later().all(|(_, only_appends)| *only_appends)
     }
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from copy import copy
 from heapq import heappop, heappush
 from math import inf
@@ -70,14 +70,11 @@ class Round:
         unusual: list[list[Any]],
         skipped_timers: list[list[Any]],
         checked_keys: list[str] | None,
-        unexpected: Iterable[int] = (),
     ) -> None:
         self.stage, self.count, self.ctx = stage, count, Context()
         self.watermark, self.until = watermark, until
         #: The own time and the origin of each event that is late or has one, and whether it is skipped.
         self.unusual = {index: rest for index, *rest in unusual}
-        #: The events that are revisions of which no earlier stage has taken notice.
-        self.unexpected = set(unexpected)
         self.skipped_timers = skipped_timers
         #: The keys whose states are checked after each handler. None stands for all.
         self.checked_keys = checked_keys
@@ -145,8 +142,13 @@ class Round:
         entry = self.stage.entries[key] = self._revived(hidden, index, now)
         entry.last_event = now
         self._handle_unusual(index, entry, event, now)
-        if entry is hidden and (LEFT_OUT, 0) in orders and not self.stage.open_ends(key, entry.state):
-            # No window is left whose timer would forget the key again.
+        if (
+            entry is hidden
+            and any(order == FINAL for order, _ in orders)
+            and all((FINAL, time) in orders for order, time in orders if order == WAKE_AT)
+            and not self.stage.open_ends(key, entry.state)
+        ):
+            # No `wake` is left that could forget the key again.
             entry.last_event, entry.past, entry.timers = hiding
             orders[:] = [it for it in orders if it[0] not in (WAKE_AT, CANCEL_WAKE, FORGET)]
         self._obey(entry, now, index)
@@ -169,8 +171,7 @@ class Round:
             return
         current.origin = origin and Origin(**origin)
         current.is_revision, current.has_seen_revision = bool(origin and origin["revision"]), False
-        is_unasked = current.sends_once and index in self.unexpected
-        self._call(entry, now, lambda actor: actor.handle(event, self.ctx), is_unasked=is_unasked)
+        self._call(entry, now, lambda actor: actor.handle(event, self.ctx))
         self.doubts["unseen_revision"] += current.is_revision and not current.has_seen_revision
         current.origin, current.is_revision = None, False
 
@@ -246,10 +247,7 @@ class Round:
             doubts["repeated_timer"] += len(ctx._outputs) - len(ctx._results) > without_window
         return current.has_later_window
 
-    def _call(
-        self, entry: Entry, now: int, handler: Callable[[Any], object], *, is_unasked: bool = False
-    ) -> None:
-        """If the event `is_unasked`, it is a revision that counts only if the handler takes notice of it."""
+    def _call(self, entry: Entry, now: int, handler: Callable[[Any], object]) -> None:
         stage, key = self.stage, self.ctx.key
         is_checked = self.checked_keys is None or key in self.checked_keys
         before = None
@@ -257,14 +255,9 @@ class Round:
         current.lost_until = entry.past[0] if entry.past else None
         try:
             actor = stage.live(key, entry)
-            before = stage.encoded(key, actor, copy(entry.kept)) if is_checked or is_unasked else None
+            before = stage.encoded(key, actor, copy(entry.kept)) if is_checked else None
             refusal = self._refusal_of(handler, actor)
-            if is_unasked and not current.has_seen_revision:
-                # The state has counted the window a second time.
-                entry.state, refusal = before, None
-                self._undo_context()
-                current.leave_out()
-            elif (
+            if (
                 is_checked
                 and (size := len(stage.encoded(key, actor, copy(entry.kept)).encode())) > STATE_BYTES_MAX
             ):
@@ -288,17 +281,17 @@ class Round:
 
     def _obey(self, entry: Entry, now: int, root: int) -> None:
         key, orders, timers = self.ctx.key, self.ctx._orders, entry.timers or set()
-        final_ends = None
+        final_ends: Container[int] = ()
         if len(orders) > 1 or (orders and orders[0][0] == LEFT_OUT):
             self.doubts["left_out"] += (LEFT_OUT, 0) in orders
-            final_ends = [end for order, end in orders if order == FINAL]
+            final_ends = {end for order, end in orders if order == FINAL}
             self._seal_windows()
         if self.ctx.time < now and any(it == CANCEL_WAKE for it, _ in orders):
             self._spare_timers_of_windows(entry)
         for order, time in orders:
             # A handler that sets no timers closes its windows by itself.
             if order == WAKE_AT or (order == REOPENED and any(it == WAKE_AT for it, _ in orders)):
-                if final_ends and time <= max(now, *final_ends) and not self._has_window(entry, time):
+                if time in final_ends and not self._has_window_to_close(entry, time):
                     # A `wake` may count on a window, so the timer of a final one does not fire again.
                     continue
                 if time <= now:
@@ -320,8 +313,7 @@ class Round:
         entry.timers = timers or None
         orders.clear()
 
-    def _has_window(self, entry: Entry, time: int) -> bool:
-        """Whether a timer at this time could close one."""
+    def _has_window_to_close(self, entry: Entry, time: int) -> bool:
         return any(end <= time for end in self.stage.open_ends(self.ctx.key, entry.state))
 
     def _is_final(self) -> bool:
@@ -363,11 +355,8 @@ class Round:
         return self.endings[key]
 
     def _set_aside(self, reason: str) -> None:
-        self.bad.append((self.ctx._cause, reason))
-        self._undo_context()
-
-    def _undo_context(self) -> None:
         ctx = self.ctx
+        self.bad.append((ctx._cause, reason))
         while ctx._causes and ctx._causes[-1] == ctx._cause:
             del ctx._causes[-1], ctx._outputs[-1]
             ctx._results.pop(len(ctx._outputs), None)

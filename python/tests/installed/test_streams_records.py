@@ -321,7 +321,7 @@ class SinksThatAppend(StreamCase):
         self.assertRegex(warning, r"^blind has left events out.*`lateness`.*`ctx.revision` \(2 times\)$")
         self.assertEqual((self.sums(sales.lateness(1), "stated"), self.status.warnings), (self.REVISED, []))
 
-    def test_a_handler_that_looks_at_the_revision_in_any_stage_keeps_it(self):
+    def test_a_handler_that_closes_a_window_and_looks_at_its_revision_has_it_revised(self):
         class Large(Blind):
             def wake(self, ctx):
                 if (window := self.spans.close(ctx.time)) and window.value.sum > 100:
@@ -334,9 +334,8 @@ class SinksThatAppend(StreamCase):
         large = self.sales(Large, [(1, 100), (30, 7), (2, 1), (31, 0), (32, 0), (3, 2)])
         self.assertEqual(self.sums(large.by("start", Counting), "large"), [(0, 101), (0, 103)])
         sales = self.sales(Blind)
-        self.assertEqual(self.sums(sales.by("start", Marking), "marked"), self.REVISED)
-        self.assertEqual(self.sums(sales.by("start", Counting), "passed"), self.ONCE)
-        self.assertEqual(self.status.left_out, 1)
+        self.assertEqual(self.sums(sales.by("start", Marking), "marked"), self.ONCE)
+        self.assertEqual(self.status.left_out, 2)
 
     def test_a_table_that_upserts_gets_the_revision_that_a_file_beside_it_misses(self):
         url = postgres.start(self.addCleanup)
@@ -411,7 +410,29 @@ class SinksThatAppend(StreamCase):
                 ctx.emit({**result, "sum": self.sum})
 
         totals = self.sums(self.sales(Blind).by(lambda _: "", Total))
-        self.assertEqual((totals, self.status.left_out), ([(0, 100), (30, 107)], 1))
+        self.assertEqual((totals, self.status.left_out), ([(0, 100), (30, 107)], 2))
+
+    def test_a_late_event_between_two_sessions_costs_a_later_stage_no_event_that_was_in_time(self):
+        @dataclass
+        class Visits(Blind):
+            spans: streams.Session = streams.session(milliseconds=10)
+
+        visits = self.sales(Visits, [(1, 100), (15, 500), (8, 1), (20, 500), (100, 7)])
+        self.assertEqual(self.sums(visits.by("start", Counting)), [(1, 100), (15, 1000), (100, 7)])
+        self.assertEqual(self.status.left_out, 1)
+
+    def test_an_event_that_is_left_out_keeps_its_other_timers(self):
+        class Reminding(Blind):
+            def handle(self, sale, ctx):
+                Blind.handle(self, sale, ctx)
+                if sale["amount"] < 3:
+                    ctx.wake_at(ctx.time + 20 * sale["amount"])
+
+            def wake(self, ctx):
+                window = self.spans.close(ctx.time)
+                ctx.emit({"start": ctx.time, "sum": window and window.value.sum})
+
+        self.assertEqual(self.sums(self.sales(Reminding)), [(10, 100), (22, None), (40, 7), (43, None)])
 
     def test_a_window_stays_final_after_a_restart(self):
         source = self.source([{"t": 1, "amount": 100}, {"t": 30, "amount": 7}]).follow()

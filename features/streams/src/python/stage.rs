@@ -55,8 +55,6 @@ struct Round<'a> {
     sends_once: bool,
     /// The index, the own time and the origin of each event that is late or has one, and whether it is skipped.
     unusual: Vec<(usize, Millis, Option<Origin>, bool)>,
-    /// The indexes of the revisions of which no earlier stage has taken notice.
-    unexpected: Vec<usize>,
     skipped_timers: Vec<(Millis, String)>,
     /// The keys whose states are checked after each handler. `None` stands for all.
     checked_keys: Option<Vec<&'a str>>,
@@ -225,9 +223,6 @@ impl Actors {
             lateness: scope.lateness,
             sends_once: scope.sends_once[self.name.number],
             unusual: unusual.collect(),
-            unexpected: (0..events.len())
-                .filter(|&at| events[at].stamp.is_unexpected_revision())
-                .collect(),
             skipped_timers: repairs
                 .skipped
                 .iter()

@@ -83,7 +83,7 @@ impl<V: Merge> Panes<V> {
         if !content.takes(shape, time, &span, index, &setting) {
             Findings::leave_out();
             if setting.sends_once && setting.allows(span.end) {
-                Findings::note(|it| it.final_end = it.final_end.max(Some(span.end)));
+                Findings::note(|findings| findings.final_ends.push(span.end));
             }
             return span.end;
         }

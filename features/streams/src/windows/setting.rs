@@ -70,8 +70,8 @@ pub(crate) struct Findings {
     /// Whether a field that has closed a window has a later one, which forgetting the key would lose.
     pub(crate) has_later_window: bool,
     pub(crate) is_left_out: bool,
-    /// The latest end of a window that has left the event out only because the stage sends its windows once.
-    pub(crate) final_end: Option<Millis>,
+    /// The ends of the windows that have left the event out only because the stage sends its windows once.
+    pub(crate) final_ends: Vec<Millis>,
     /// Whether the handler or one of its windows knows that the event may be a revision.
     pub(crate) has_seen_revision: bool,
     /// Whether the handler itself has looked at the revision.

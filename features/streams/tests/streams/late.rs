@@ -176,12 +176,12 @@ impl<const ASKS: bool> StreamActor for Relay<ASKS> {
     }
 }
 
-/// PN-4, AT-5.
+/// PN-4.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sink_that_only_appends_gets_revisions_only_from_a_program_that_expects_them() {
     let topic = Topic::of([(1, "a", 101), (30, "a", 0), (2, "a", 1), (3, "a", -2)]);
     let (tills, all) = (|| keyed::<Till<0>>(&topic), |_: &Sum| String::new());
-    let function = Sink::call(|_| async { Ok(()) });
+    let function = || Sink::call(|_| async { Ok(()) });
     let (once, revised) = (&[101, 0][..], &[101, 100, 0][..]);
     let small_at_first = Topic::of([
         (1, "a", 9),
@@ -194,10 +194,11 @@ async fn a_sink_that_only_appends_gets_revisions_only_from_a_program_that_expect
     let cases = [
         (tills(), once, 2),
         (tills().lateness(Duration::from_secs(1)), revised, 0),
-        (tills().write(function), once, 1),
-        (tills().by::<Relay<false>>(all), once, 1),
-        (tills().by::<PlainTotal>(all), &[101, 101], 1),
-        (tills().by::<Relay<true>>(all), revised, 0),
+        (tills().write(function()), once, 1),
+        (tills().by::<Relay<false>>(all), once, 2),
+        (tills().by::<PlainTotal>(all), &[101, 101], 2),
+        (tills().by::<Relay<true>>(all), once, 2),
+        (tills().write(function()).by::<Relay<true>>(all), revised, 0),
         (keyed::<Large>(&small_at_first).by::<Relay<false>>(all), &[108, 109], 0),
         (keyed::<Large>(&small_at_first), &[108, 109], 0),
     ];

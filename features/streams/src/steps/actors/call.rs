@@ -53,8 +53,7 @@ impl<A: StreamActor> KeyedActors<A> {
             }
             Err(why) => return Err(Halt::of_key(A::KIND, &ctx.key, why)),
         };
-        let is_unasked = stamp.is_unexpected_revision() && scope.sends_once[name.number];
-        let mut before = (is_checked || is_unasked).then(|| stored(actor).ok()).flatten();
+        let before = is_checked.then(|| stored(actor).ok()).flatten();
         scope.watch.enter(stamp);
         ctx.begin(stamp.own_time(), call.is_timer());
         let is_usual = stamp.is_plain() && lost_until.is_none();
@@ -63,12 +62,7 @@ impl<A: StreamActor> KeyedActors<A> {
         let findings = Findings::take();
         drop(setting);
         let handled = handled.map_err(|panic| crashed(A::KIND, &ctx.key, stamp, &panic))?;
-        let is_unseen = is_unasked && !findings.as_ref().is_some_and(|it| it.has_seen_revision);
-        if let Some(before) = before.take_if(|_| is_unseen) {
-            // The state has counted the window a second time (AT-5).
-            *state = State::Stored(before.into());
-            name.doubt(Doubt::LeftOut, 1, scope);
-        } else if let Some(before) = before.filter(|_| is_checked)
+        if let Some(before) = before
             && let Err(why) = stored(actor)
         {
             *state = State::Stored(before.into());
@@ -132,14 +126,8 @@ impl<A: StreamActor> KeyedActors<A> {
         if findings.has_asked_for_revision || (sends_once && call.is_timer()) {
             self.outputs.range_mut(first..).for_each(|event| event.stamp.expect_revision());
         }
-        if let Some(hiding) = hiding
-            && findings.is_left_out
-            && self.open_ends().is_empty()
-        {
-            // No window is left whose timer would forget the key again (AT-4).
-            self.table.hide_again(&self.ctx.key, hiding);
-        } else if !self.ctx.orders.is_empty() {
-            self.obey(call, &findings, scope);
+        if !self.ctx.orders.is_empty() || hiding.is_some() {
+            self.obey(call, &findings, hiding, scope);
         }
     }
 

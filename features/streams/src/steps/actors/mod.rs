@@ -7,8 +7,8 @@
 //! - **AT-1** Before an event is handled, all timers of its key up to and including its time have fired.
 //! - **AT-2** After the end of the input, the timers of a key set further ones only if that comes to an end.
 //! - **AT-3** A late event takes no timer away from an open window of its key.
-//! - **AT-4** An event that is left out brings no forgotten key back, and fires no timer of a final window again.
-//! - **AT-5** In a stage that sends its windows once, a revision of which no code takes notice changes no state.
+//! - **AT-4** A late event for a final window does not fire its timer again, and brings a forgotten key back only
+//!   for another timer or window.
 
 mod call;
 mod orders;

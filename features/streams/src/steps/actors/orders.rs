@@ -8,14 +8,23 @@ use super::state::{decode, stored};
 use crate::actor::{Order, StreamActor, StreamContext};
 use crate::error::catch_panic;
 use crate::limits::TIMERS_AFTER_END_MAX;
-use crate::steps::table::{Occasion, State};
+use crate::steps::table::{Hiding, Occasion, State};
 use crate::steps::{Doubt, Scope};
 use crate::time::Millis;
 use crate::windows::{Findings, open_ends};
 
 impl<A: StreamActor> KeyedActors<A> {
-    pub(super) fn obey(&mut self, call: &Call<'_>, findings: &Findings, scope: &mut Scope) {
+    pub(super) fn obey(
+        &mut self,
+        call: &Call<'_>,
+        findings: &Findings,
+        hiding: Option<Hiding>,
+        scope: &mut Scope,
+    ) {
         self.revise_orders(call, findings, scope);
+        if !findings.final_ends.is_empty() {
+            self.leave_final_windows_alone(&findings.final_ends, hiding);
+        }
         let mut orders = std::mem::take(&mut self.ctx.orders);
         for order in orders.drain(..) {
             match order {
@@ -49,9 +58,6 @@ impl<A: StreamActor> KeyedActors<A> {
             return;
         }
         self.ctx.orders.splice(0..0, findings.reopened.iter().copied().map(Order::WakeAt));
-        if let Some(end) = findings.final_end {
-            self.drop_timers_without_window(end.max(call.stamp.time));
-        }
         if call.is_timer() && call.stamp.time > self.tick.watermark && !self.timers_end() {
             self.ctx.orders.retain(|order| order.timer().is_none());
             self.name.doubt(Doubt::EndlessTimers, 1, scope);
@@ -69,15 +75,24 @@ impl<A: StreamActor> KeyedActors<A> {
             .retain(|order| !matches!(order, Order::CancelWake(time) if is_needed(*time)));
     }
 
-    /// A `wake` may count on a window, so up to a time, no timer is set that could close none (AT-4).
-    fn drop_timers_without_window(&mut self, until: Millis) {
-        let ends = self.open_ends();
-        let is_of_use = |time| time > until || ends.iter().any(|&end| end <= time);
-        self.ctx.orders.retain(|order| order.timer().is_none_or(is_of_use));
+    /// Drops the timers of these windows, since a `wake` may count on finding one. A key that was hidden stays
+    /// so if no `wake` is left that could forget it again (AT-4).
+    fn leave_final_windows_alone(&mut self, final_ends: &[Millis], hiding: Option<Hiding>) {
+        let (open_ends, orders) = (self.open_ends(), &mut self.ctx.orders);
+        let is_of_use =
+            |time| !final_ends.contains(&time) || open_ends.iter().any(|&end| end <= time);
+        orders.retain(|order| order.timer().is_none_or(is_of_use));
+        if let Some(hiding) = hiding
+            && open_ends.is_empty()
+            && orders.iter().all(|order| order.timer().is_none())
+        {
+            orders.clear();
+            self.table.hide_again(&self.ctx.key, hiding);
+        }
     }
 
     /// Returns the ends of the open windows of the current key.
-    pub(super) fn open_ends(&mut self) -> Vec<Millis> {
+    fn open_ends(&mut self) -> Vec<Millis> {
         let (State::Live(actor), _) = self.table.touch(&self.ctx.key, Occasion::Timer) else {
             return Vec::new();
         };
