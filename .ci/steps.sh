@@ -280,7 +280,8 @@ ray_xgboost() {
 
 ray_modin() {
     # Newer versions of s3fs pin an older botocore than boto3 does, and pip would search for minutes.
-    environment python3 modin pytest 'pandas==2.3.*' pyarrow scipy matplotlib psutil boto3 s3fs==0.4.2 requests
+    environment python3 modin pytest 'pandas==2.3.*' pyarrow scipy matplotlib psutil boto3 s3fs==0.4.2 requests \
+        typing_extensions
     ray_project modin 0.37.1
 }
 
