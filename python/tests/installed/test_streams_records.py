@@ -202,7 +202,7 @@ class Time(StreamCase):
         source = self.source([{"t": at, "shop": shop, "amount": it} for at, shop, it in sales])
         spans = source.time("t").disorder(0).by("shop", Sales).filter(lambda it: it[0] == "spans")
         large = spans.filter(lambda it: it[-1] > 0).flat_map(lambda it: [it] * (it[-1] > 4))
-        self.results(large.by(lambda it: it[4], RollUp))
+        self.results(large.by(lambda it: it[4], RollUp).lateness(3_600))
         stray, dropped = sorted(self.status.warnings)
         self.assertRegex(dropped, r"^sales has a revision that a `filter` .* \(2 times\)$")
         self.assertRegex(stray, r"^rollup has got a revision under another key .* \(once\)$")
