@@ -1,4 +1,4 @@
-"""Keys, a workflow and a stream that release 0.4.0 has written are read whole, and go on."""
+"""Keys, a workflow and streams that releases have written are read whole, and go on."""
 
 import os
 import shutil
@@ -6,24 +6,42 @@ import subprocess
 from pathlib import Path
 
 import mobula
+import stored_windows_app
 from mobula._runtime.driver import find_binary
 from stored_app import Decision, Reject, claim, pay, start_stream
 from streams_app import written
 
 from support import PATIENCE_S, TestCase, eventually
 
-FIXTURES = Path(__file__).parents[1] / "fixtures/release-0.4.0"
+FIXTURES = Path(__file__).parents[1] / "fixtures"
 CLUSTER = "84577805fe999f066792e69df804dbb951c3166e5cddcc386a4b0c91dc1ad549"
 REVOKED = "ab62856ec404fba6023f3f426a6f5e7390e9a5532d565e6cbd47cf4511cb896a"
 
 
-class Stored(TestCase):
+class InFixtures(TestCase):
     def setUp(self):
         super().setUp()
-        shutil.copytree(FIXTURES, self.folder, dirs_exist_ok=True)
+        shutil.copytree(FIXTURES / self.RELEASE, self.folder, dirs_exist_ok=True)
         self.addCleanup(os.chdir, os.getcwd())
         os.chdir(self.folder)
         self.addCleanup(mobula.shutdown)
+
+
+class StoredByTheThirdRelease(InFixtures):
+    RELEASE = "release-0.3.0"
+
+    def test_a_stream_keeps_its_position_its_open_windows_and_its_waiting_events(self):
+        mobula.init(cpus=1)
+        pay((14, 2), (200, 0), (201, 0))
+        with stored_windows_app.start_stream() as stream:
+            eventually(lambda: stream.status().records == 6)
+        recent = [["recent", cents, "0.1.0"] for cents in (5, 12, 13, 15, 0)]
+        windows = [["sales", 0, 5], ["sales", 10_000, 10], ["visit", 1_000, 15]]
+        self.assertCountEqual(written(self.folder / "sales"), recent + windows)
+
+
+class StoredByTheFourthRelease(InFixtures):
+    RELEASE = "release-0.4.0"
 
     def command(self, *words):
         return subprocess.check_output([find_binary(), *words], text=True, timeout=PATIENCE_S).strip()
