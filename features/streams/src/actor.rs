@@ -124,8 +124,8 @@ impl<A: StreamActor> StreamContext<A> {
     /// that is about the window that was closed last. In `handle`, it is about the event, and 0 unless the event
     /// follows from a window of an earlier stage.
     ///
-    /// Calling this says that the results can be told apart. A sink that only appends gets revisions only from a
-    /// handler that calls it for each result, or if the stream states its [lateness](crate::Stream::lateness).
+    /// Calling this says that the results can be told apart. A sink that only appends gets revisions only if the
+    /// handler that closes the window calls it for each result, or if the stream states its [lateness](crate::Stream::lateness).
     #[must_use]
     pub fn revision(&self) -> u32 {
         Findings::note(|it| (it.has_seen_revision, it.has_asked_for_revision) = (true, true));

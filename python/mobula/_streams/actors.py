@@ -46,7 +46,7 @@ class Context:
         unless the event follows from a window of an earlier stage.
 
         Looking at this says that the results can be told apart. A sink that only appends gets revisions only
-        from a handler that does so for each result, or if the stream states its `lateness`.
+        if the handler that closes the window does so for each result, or if the stream states its `lateness`.
         """
         self._asking.add(self._cause)
         current.has_seen_revision = True

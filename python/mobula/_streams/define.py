@@ -103,7 +103,8 @@ class Stream:
         """Sets for how long after its end a late event revises a window. Later ones are left out and counted.
 
         By default that is an hour, but only for the latest 60 windows of a field of a key. Unless this is
-        stated, a sink that only appends gets no revision from code that does not look at `ctx.revision`.
+        stated, a sink that only appends gets revisions only if the handler that closes the window looks at
+        `ctx.revision`.
         """
         return self._add(lateness=milliseconds(lateness, "lateness"))
 

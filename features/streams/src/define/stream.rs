@@ -136,8 +136,8 @@ impl<T: Wire> Stream<T> {
     /// Sets for how long after its end a late event revises a window. Later ones are left out of it, counted
     /// and logged. By default that is an hour, but only for the latest 60 windows of a field of a key.
     ///
-    /// Unless this is stated, a sink that only appends gets no revision from code that does not look at
-    /// [`revision`](crate::StreamContext::revision). The late event is then left out too.
+    /// Unless this is stated, a sink that only appends gets revisions only if the handler that closes the
+    /// window looks at [`revision`](crate::StreamContext::revision). Otherwise the late event is left out too.
     pub fn lateness(mut self, lateness: Duration) -> Self {
         self.graph.lateness = Lateness::stated(millis(lateness));
         self
