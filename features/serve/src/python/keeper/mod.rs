@@ -59,13 +59,21 @@ impl Keeper {
 
     /// Returns `None` if another node has to carry the order out.
     pub(super) async fn obey(&self, name: &str, order: Order) -> Option<Outcome> {
-        let Some(kept) = self.get(name) else { return Some(Err(nodes::no_such_service(name))) };
+        let Some(kept) = self.get(name) else {
+            return (!self.is_taking_over(name).await).then(|| Err(nodes::no_such_service(name)));
+        };
         kept.is_in_control().then_some(())?;
         Some(kept.obey(order).await.map_err(|fault| fault.to_string()))
     }
 
     pub(super) fn get(&self, name: &str) -> Option<Arc<Kept>> {
         self.get_code(name).filter(|kept| !kept.is_only_code())
+    }
+
+    /// Whether this node has become the controller of a service while it was still starting as its standby.
+    async fn is_taking_over(&self, name: &str) -> bool {
+        let (Some(_), Ok(node)) = (self.get_code(name), self.node()) else { return false };
+        nodes::controller_of(&node, name).await == node.id()
     }
 
     fn names(&self) -> Vec<String> {
