@@ -2,10 +2,9 @@
 
 use std::cmp::Reverse;
 use std::error::Error;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use mobula_command::{ConnectArgs, ObserveArgs, learn_members, printable, silent_text, table};
+use mobula_command::{ConnectArgs, ObserveArgs, as_visitor, printable, silent_text, table};
 use mobula_net::{Rights, Verb};
 use serde_json::json;
 
@@ -14,8 +13,6 @@ use crate::protocol::{Action, Rewind, label};
 use crate::service::{StreamRef, Streams, StreamsNode};
 use crate::status::StreamStatus;
 use crate::time::{Millis, age};
-
-const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The flags of `mobula streams`.
 #[derive(Debug, Args)]
@@ -111,18 +108,12 @@ fn request(
     effect: &str,
     ask: impl AsyncFnOnce(StreamRef) -> Result<(), StreamError>,
 ) -> Result<String, Box<dyn Error>> {
-    let builder = cluster.builder(Rights::of([Verb::Members, Verb::Message, Verb::End]))?.visitor();
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let node = builder.start().await?;
-        let result = if !learn_members(&node, JOIN_TIMEOUT).await {
-            Err("no node of the cluster answers".into())
-        } else if !node.members().iter().any(|member| member.labels.contains(&label(stream))) {
-            Err(unknown(stream))
-        } else {
-            ask(node.stream(stream)).await.map_err(|error| printable(&error.to_string()).into())
-        };
-        node.stop().await;
-        result.map(|()| format!("{stream} {effect}\n"))
+    as_visitor(cluster, Rights::of([Verb::Members, Verb::Message, Verb::End]), async |node| {
+        if !node.members().iter().any(|member| member.labels.contains(&label(stream))) {
+            return Err(unknown(stream));
+        }
+        ask(node.stream(stream)).await.map_err(|error| printable(&error.to_string()))?;
+        Ok(format!("{stream} {effect}\n"))
     })
 }
 

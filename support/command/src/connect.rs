@@ -10,6 +10,7 @@ use mobula_node::{Node, NodeBuilder, NodeConfig, Observer, ObserverError};
 use tokio::runtime::Runtime;
 
 use crate::launched::{Launched, STATE_DEFAULT};
+use crate::member::learn_members;
 use crate::pod;
 use crate::ticket::{INVITATION_VARIABLE, Ticket};
 
@@ -23,6 +24,9 @@ Nodes that do not reply in time are listed. ADDRESS is HOST:PORT, or what a node
 `node.addresses()`. If several are given, the first node that answers is used.
 
   mobula status --address 10.0.0.1:7000 --key observer.key --certificate observer.cert";
+
+/// How long a visitor waits for the cluster to answer.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The flags with which a client finds its cluster, and proves that it is a member.
 #[derive(Clone, Debug, Default, Args)]
@@ -139,6 +143,28 @@ impl ObserveArgs {
         let observer = runtime.block_on(builder.observe(self.timeout()))?;
         Ok((runtime, observer))
     }
+}
+
+/// Joins a cluster as a visitor with these rights, runs `work`, and leaves. It blocks the calling thread.
+///
+/// # Errors
+///
+/// Fails if no node of the cluster answers, or if `work` fails.
+pub fn as_visitor<T>(
+    cluster: &ConnectArgs,
+    rights: Rights,
+    work: impl AsyncFnOnce(&Node) -> Result<T, Box<dyn Error>>,
+) -> Result<T, Box<dyn Error>> {
+    let builder = cluster.builder(rights)?.visitor();
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let node = builder.start().await?;
+        let result = match learn_members(&node, JOIN_TIMEOUT).await {
+            true => work(&node).await,
+            false => Err("no node of the cluster answers".into()),
+        };
+        node.stop().await;
+        result
+    })
 }
 
 fn load(key: &Path) -> Result<Identity, String> {

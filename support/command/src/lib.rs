@@ -13,7 +13,7 @@ mod pod;
 mod ticket;
 mod values;
 
-pub use connect::{ConnectArgs, OBSERVE_HELP, ObserveArgs};
+pub use connect::{ConnectArgs, OBSERVE_HELP, ObserveArgs, as_visitor};
 pub use journal::JournalFlags;
 pub use launched::{Launched, MANIFEST_MARK, PYTHON_MARK, STATE_DEFAULT};
 pub use member::{MemberArgs, learn_members, local_address_towards, python_beside_program};
