@@ -188,6 +188,11 @@ pub(crate) fn checkpoint_if_due<A: Actor>(actor: &A, ctx: &mut Context<A>) {
         return wake_by(Moment::now() + rest);
     }
     ctx.checkpoint.due_ms = 0;
+    checkpoint_if_changed(actor, ctx);
+}
+
+/// Takes a checkpoint if there has been a message since the last one.
+pub(crate) fn checkpoint_if_changed<A: Actor>(actor: &A, ctx: &mut Context<A>) {
     if ctx.checkpoint.messages > 0 {
         take_checkpoint(actor, ctx);
     }

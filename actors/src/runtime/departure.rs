@@ -4,7 +4,8 @@
 //! - **DP-1** A run that moves finishes its current message and its pipes, and takes a checkpoint. The
 //!   other messages keep waiting, in their order.
 //! - **DP-2** A run whose checkpoint fails does not move, unless it has no more time.
-//! - **DP-3** A run that is drained handles the messages that waited when it was asked, and its pipes.
+//! - **DP-3** A run that is drained handles the messages that waited when it was asked, and its pipes. Its
+//!   supervisor gets a checkpoint with their changes.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};

@@ -16,7 +16,9 @@ use tracing::{Instrument, Span};
 use crate::actor::Actor;
 use crate::carrier::BoxFuture;
 use crate::cell::{Cell, CellState, Control, Envelope, Held, Metadata, Signal};
-use crate::context::checkpoint::{after_message, checkpoint_if_due, take_last_checkpoint};
+use crate::context::checkpoint::{
+    after_message, checkpoint_if_changed, checkpoint_if_due, take_last_checkpoint,
+};
 use crate::context::{ColdState, Context};
 use crate::error::Why;
 use crate::exit::{Exit, Fault};
@@ -170,7 +172,12 @@ fn depart<A: Actor>(
         Step::End(Exit::Drained) if actor.is_some_and(|it| !take_last_checkpoint(it, ctx)) => {
             Ok(None)
         }
-        Step::End(exit) => Err(Box::new(exit)),
+        Step::End(exit) => {
+            if let Some(actor) = actor {
+                checkpoint_if_changed(actor, ctx);
+            }
+            Err(Box::new(exit))
+        }
     })
 }
 

@@ -74,7 +74,7 @@ impl Hosting {
         epoch: Epoch,
         exit: Exit,
     ) {
-        if matches!(exit, Exit::Drained | Exit::Normal) {
+        if matches!(exit, Exit::Drained | Exit::Normal | Exit::Shutdown) {
             self.state_is_held(actor).await;
         }
         while !self.peers.membership.is_gone(home) {
