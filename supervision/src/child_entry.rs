@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::id::{ActorId, Epoch, NodeId};
+use mobula_actors::limits::SHUTDOWN_DEFAULT;
 use mobula_actors::spawner::{Child, Order, Request, Spawner, TaskHandle, TreePath};
 use mobula_actors::{
     Engine, Exit, OnRestart, Reply, Restart, Settings, Shutdown, SpawnBoxed, SpawnError,
@@ -251,6 +252,21 @@ impl ChildEntry {
             }
             Shutdown::Infinity => handle.stop(Exit::Shutdown),
         }
+    }
+
+    /// Like [`stop`](Self::stop), but the run ends like one that moves: it takes a last checkpoint, and
+    /// another root can adopt its mailbox. The stop keeps it from waiting for its pipes.
+    ///
+    /// A start that is under way gets time to finish first, since cancelling it would drop the mailbox.
+    pub(crate) fn suspend(&mut self, resources: &Resources<'_>) {
+        if self.is_starting() && self.starting().waits.is_none() {
+            return self.arm(SHUTDOWN_DEFAULT, ChildReport::StillStarting, resources);
+        }
+        let continues = !self.is_starting() && !self.is_temporary() && !self.profile.is_supervisor;
+        if let Some(handle) = self.handle.as_ref().filter(|_| continues) {
+            handle.stop(Exit::Drained);
+        }
+        self.stop(resources);
     }
 
     /// Lets the run handle its waiting messages, if it is one that can. Returns whether it does.

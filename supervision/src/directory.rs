@@ -12,6 +12,7 @@ use mobula_actors::carrier::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
+use crate::giving_up::Pauses;
 use crate::orphans::Orphans;
 use crate::previous::{PreviousChild, PreviousChildren};
 
@@ -23,6 +24,7 @@ pub struct Directory {
     entries: Mutex<HashMap<String, Reference>>,
     pub(crate) orphans: Orphans,
     pub(crate) previous_children: PreviousChildren,
+    pub(crate) pauses: Pauses,
     /// The supervisors that are being drained, by their paths, and when their time is up.
     pub(crate) drains: Mutex<Vec<(String, Instant)>>,
     /// Set if the tree outlives its node.

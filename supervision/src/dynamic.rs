@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use mobula_actors::id::ActorId;
 use mobula_actors::spawner::{IntoSeed, Seed};
-use mobula_actors::{Exit, Reply, Settings, Shutdown, SpawnBoxed};
+use mobula_actors::{Exit, Reply, Settings, Shutdown};
 
 use crate::administration::answer;
 use crate::child_entry::KILL_GRACE;
@@ -139,9 +139,7 @@ impl Supervisor {
         if self.is_dynamic() {
             return Key(actor.number);
         }
-        // The room between two keys is for children that a later spec puts there.
-        self.keys += 1 << 20;
-        Key(self.keys)
+        self.next_place()
     }
 
     /// Asks all children to end, with one timer for all of them (DY-2).
@@ -153,7 +151,7 @@ impl Supervisor {
                 longest = longest.max(timeout);
             }
         }
-        self.arm_all(longest, Report::AllOverdue);
+        self.arm_timer(longest, Report::AllOverdue);
     }
 
     /// Lets all children handle their waiting messages, and stops those that remain after `time`.
@@ -163,7 +161,7 @@ impl Supervisor {
                 entry.ask_to_stop();
             }
         }
-        self.arm_all(time, Report::AllUndrained);
+        self.arm_timer(time, Report::AllUndrained);
     }
 
     pub(crate) fn all_overdue(&mut self) {
@@ -171,7 +169,7 @@ impl Supervisor {
         for entry in self.entries.values().filter(|entry| overdue(entry.profile.shutdown)) {
             entry.kill_now();
         }
-        self.arm_all(KILL_GRACE, Report::AllStillThere);
+        self.arm_timer(KILL_GRACE, Report::AllStillThere);
     }
 
     pub(crate) fn all_still_there(&mut self) {
@@ -182,17 +180,6 @@ impl Supervisor {
         let killed: Vec<Key> = killed.map(|entry| entry.key()).collect();
         for key in killed {
             self.zombie(key);
-        }
-    }
-
-    fn arm_all(&mut self, after: Duration, report: Report) {
-        let reports = self.reports.clone();
-        let timer = self.engine.runtime().spawn_boxed(async move {
-            tokio::time::sleep(after).await;
-            reports.send(report);
-        });
-        if let Some(timer) = self.timer.replace(timer.abort_handle()) {
-            timer.abort();
         }
     }
 

@@ -40,6 +40,7 @@ impl Supervisor {
                     let Some(entry) = self.entries.get_mut(&child) else { continue };
                     match self.args.directory.time_to_drain(&self.args.path) {
                         Some(time) => entry.drain(time, &resources),
+                        None if self.plan.is_pausing() => entry.suspend(&resources),
                         None => entry.stop(&resources),
                     }
                 }
@@ -65,12 +66,11 @@ impl Supervisor {
                 }
                 Decision::GiveUp(exit) => {
                     if exit.is_abnormal() {
-                        self.args.report_giving_up(&exit, self.last_failure.as_ref());
-                        let id = self.args.own_path();
-                        self.args.emit(|| Event::GaveUp { id: id.into(), exit: exit.clone() });
+                        self.report_giving_up(&exit, None);
                     }
                     self.exit = Some(exit);
                 }
+                Decision::Pause(length) => self.pause(length),
             }
         }
     }
@@ -81,6 +81,10 @@ impl Supervisor {
             Report::AllUndrained => return self.stop_all(),
             Report::AllOverdue => return self.all_overdue(),
             Report::AllStillThere => return self.all_still_there(),
+            Report::PauseOver => {
+                self.end_pause();
+                return;
+            }
         };
         let resources =
             Resources { engine: &self.engine, spawner: &self.args.spawner, reports: &self.reports };
@@ -109,6 +113,7 @@ impl Supervisor {
                 );
                 entry.stop(&resources);
             }
+            ChildReport::StillStarting => entry.stop(&resources),
             ChildReport::Overdue => entry.kill(&resources),
             ChildReport::StillThere => self.zombie(child),
         }

@@ -60,6 +60,7 @@ pub struct Counts {
 pub struct Snapshot {
     pub(crate) strategy: Strategy,
     pub(crate) counts: Counts,
+    pub(crate) has_given_up: bool,
     pub(crate) children: Vec<ChildInfo>,
 }
 
@@ -67,12 +68,17 @@ impl Supervisor {
     pub(crate) fn snapshot(&self, dynamic_max: usize) -> Snapshot {
         let max = if self.is_dynamic() { dynamic_max } else { usize::MAX };
         let children = self.entries.values().take(max).map(|entry| self.info(entry)).collect();
-        Snapshot { strategy: self.args.spec.strategy, counts: self.counts(), children }
+        let (strategy, has_given_up) = (self.args.spec.strategy, self.plan.is_paused());
+        Snapshot { strategy, counts: self.counts(), has_given_up, children }
     }
 
     fn info(&self, entry: &ChildEntry) -> ChildInfo {
         let (_, restarts) = self.plan.runs(entry.key());
         let rules = self.plan.rules(entry.key());
+        let state = self.plan.state(entry.key()).unwrap_or(ChildState::Stopped);
+        let is_paused = self.plan.is_paused() && state == ChildState::Restarting;
+        let pause =
+            is_paused.then(|| "its tree has given up, and tries again after a pause".into());
         ChildInfo {
             id: self.args.name(entry),
             is_supervisor: entry.profile.is_supervisor,
@@ -80,10 +86,10 @@ impl Supervisor {
             actor: entry.actor,
             epoch: entry.epoch,
             node: entry.handle.as_ref().and_then(|handle| handle.node()),
-            state: self.plan.state(entry.key()).unwrap_or(ChildState::Stopped),
+            state,
             restarts,
             last_exit: entry.last_exit.as_deref().cloned(),
-            waits: entry.start.as_ref().and_then(|start| start.waits.clone()),
+            waits: entry.start.as_ref().and_then(|start| start.waits.clone()).or(pause),
             restart: rules.map_or(Restart::Temporary, |rules| rules.restart),
             shutdown: entry.profile.shutdown,
             significant: rules.is_some_and(|rules| rules.significant),

@@ -42,6 +42,11 @@ impl Intensity {
         within
     }
 
+    /// Forgets all restarts.
+    pub(crate) fn clear(&mut self) {
+        self.stamps.clear();
+    }
+
     /// Returns the time of the latest restart that is counted.
     pub(crate) fn latest(&self) -> Option<Duration> {
         self.stamps.back().copied()

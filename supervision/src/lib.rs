@@ -42,6 +42,7 @@ mod dynamic;
 mod error;
 mod event;
 mod execution;
+mod giving_up;
 mod info;
 pub mod intensity;
 mod orphans;
@@ -84,6 +85,6 @@ pub mod limits {
     pub use crate::spec::{
         INFRA_MAX, INFRA_PERIOD, INTENSITY_DEFAULT, PERIOD_DEFAULT, RESTARTS_WARN,
     };
-    pub use crate::strategy::DEAD_NODES_MAX;
+    pub use crate::strategy::{DEAD_NODES_MAX, PAUSE_MAX, PAUSE_MIN};
     pub use crate::supervisor::CHILDREN_MAX;
 }

@@ -41,6 +41,8 @@ pub struct Below {
     /// The number of nodes that store the tree ([`Tree::copies`]); `None` if it cannot outlive its
     /// node, and for supervisors below the root.
     pub replicas: Option<usize>,
+    /// Whether it is the root of a tree on the cluster that has given up, and pauses before it tries again.
+    pub has_given_up: bool,
 }
 
 /// A line that is still to be added, with its depth: a child, or a number of omitted children.
@@ -126,7 +128,8 @@ impl Branch {
 
 impl Below {
     fn of(snapshot: &Snapshot) -> Self {
-        Self { strategy: snapshot.strategy, counts: snapshot.counts, replicas: None }
+        let Snapshot { strategy, counts, has_given_up, .. } = *snapshot;
+        Self { strategy, counts, replicas: None, has_given_up }
     }
 }
 

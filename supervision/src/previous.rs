@@ -41,6 +41,12 @@ impl PreviousChildren {
         previous.map(|previous| (previous.actor, previous.last))
     }
 
+    /// Whether a child has a run that can be adopted.
+    pub(crate) fn is_running(&self, path: impl FnOnce() -> String) -> bool {
+        let all = self.all();
+        !all.is_empty() && all.get(&path()).is_some_and(|previous| previous.run.is_some())
+    }
+
     pub(crate) fn take(&self, path: impl FnOnce() -> String) -> Option<PreviousChild> {
         let mut all = self.all();
         if all.is_empty() { None } else { all.remove(&path()) }

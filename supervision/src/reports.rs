@@ -33,6 +33,8 @@ pub(crate) enum Report {
     AllUndrained,
     /// The grace period of killed children has expired.
     AllStillThere,
+    /// The pause of a supervisor that has given up is over.
+    PauseOver,
 }
 
 #[derive(Debug)]
@@ -47,6 +49,8 @@ pub(crate) enum ChildReport {
     Waits(String),
     /// The time to drain it is up.
     Undrained,
+    /// Its start has not finished in time for a pause.
+    StillStarting,
     /// The shutdown timeout has expired.
     Overdue,
     /// The grace period after a kill has expired.

@@ -80,6 +80,8 @@ pub struct SupervisorSpec {
     pub(crate) needed: Option<Needed>,
     pub(crate) name: Option<String>,
     pub(crate) store: Option<Arc<dyn TreeStore>>,
+    /// Whether it pauses when it gives up, instead of ending.
+    pub(crate) has_pauses: bool,
     on_cluster: bool,
     is_fixed: bool,
     restart: Restart,
@@ -103,6 +105,7 @@ impl SupervisorSpec {
             needed: None,
             name: None,
             store: None,
+            has_pauses: false,
             on_cluster: false,
             is_fixed: false,
             restart: Restart::Permanent,
@@ -114,6 +117,9 @@ impl SupervisorSpec {
 
     /// Gives up after more than `max` restarts within `period` (default: 1 in 5 s). Infrastructure
     /// failures have a separate budget of 100 in 60 s.
+    ///
+    /// A tree [on the cluster](Self::on_cluster) that gives up keeps the checkpoints of its children, and
+    /// starts them again after a pause of 1 to 30 s.
     #[must_use]
     pub fn intensity(mut self, max: u32, period: Duration) -> Self {
         self.intensity = (max, period);

@@ -17,7 +17,9 @@
 //! - **S-8** A child whose node was drained continues at once. This does not count as a restart and
 //!   affects no other child.
 //! - **S-9** A child whose checkpoint no node can read is tried again for as long as that takes. This does
-//!   not count as a restart either, since giving up would lose the checkpoints of all children.
+//!   not count as a restart either, since giving up would stop all other children.
+//! - **S-10** A pause releases no child that can be restarted, so each keeps its checkpoints, its mailbox
+//!   and its references. A child that was stopped before the pause stays stopped.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -27,16 +29,20 @@ use mobula_actors::Exit;
 use mobula_actors::id::{Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::backoff::Backoff;
 use crate::child_map::ChildMap;
 use crate::intensity::Intensity;
 
 mod child;
 mod ending;
 mod group;
+mod pause;
 
 pub use child::{ChildState, Rules};
+pub use pause::{PAUSE_MAX, PAUSE_MIN};
 
 use child::Child;
+use pause::Pause;
 
 /// The number of dead nodes that are remembered, so that each counts once.
 pub const DEAD_NODES_MAX: usize = 256;
@@ -151,6 +157,8 @@ pub enum Decision {
     },
     /// End the supervisor: all its children have ended.
     GiveUp(Exit),
+    /// Give up for this long: all children have ended, and none has been released.
+    Pause(Duration),
 }
 
 /// The children of a supervisor and the state of their restarts.
@@ -164,10 +172,15 @@ pub struct Plan {
     auto_shutdown: AutoShutdown,
     /// All static children have been started.
     is_up: bool,
+    /// The plan continues a previous incarnation of its tree.
+    is_resumed: bool,
     /// An automatic shutdown is due once the plan is up.
     shuts_down: bool,
     ending: Option<Exit>,
     group: Option<group::Group>,
+    /// The lengths of its pauses; `None` if it ends instead.
+    pauses: Option<Backoff>,
+    pause: Option<Pause>,
 }
 
 /// How and when a run ended, with a random number for the jitter of the delay.
@@ -193,9 +206,12 @@ impl Plan {
             children: ChildMap::new(),
             auto_shutdown: AutoShutdown::Never,
             is_up: false,
+            is_resumed: false,
             shuts_down: false,
             ending: None,
             group: None,
+            pauses: None,
+            pause: None,
         }
     }
 
@@ -240,6 +256,7 @@ impl Plan {
     pub fn resume(&mut self, key: Key, last: Epoch) {
         if let Some(child) = self.children.get_mut(&key) {
             child.epoch = child.epoch.max(last);
+            self.is_resumed = true;
         }
     }
 
@@ -362,6 +379,9 @@ impl Plan {
         let lost = exit.is_infrastructure();
         let admitted = if lost { self.admit_loss(&exit, now) } else { self.intensity.add(now) };
         if !admitted {
+            if let Some(decisions) = self.begin_pause(key, &exit, now, chance) {
+                return decisions;
+            }
             // The restart of the group is abandoned.
             self.group = None;
             let mut decisions = self.finish(key);

@@ -7,6 +7,8 @@
 //!   gives up. Only if it is killed or panics does it end first: its children are then killed, and
 //!   its next run waits until they have ended (OR-1).
 //! - **SV-3** A child keeps its actor id and its references over all its runs.
+//! - **SV-4** A supervisor adopts all children that are still running before it starts any, since a start
+//!   may wait for longer than they do.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -14,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::id::ActorId;
-use mobula_actors::{Actor, Context, Engine, Exit, Fault, Reply, SpawnError, Spec};
+use mobula_actors::{Actor, Context, Engine, Exit, Fault, Reply, SpawnBoxed, SpawnError, Spec};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::task::AbortHandle;
@@ -58,6 +60,8 @@ pub enum Msg {
     Snapshot { dynamic_max: usize, reply: Reply<Snapshot> },
     /// Change to another version of the spec.
     Update(Box<Update>),
+    /// Start the children of a root that has given up. The answer is whether it was paused.
+    EndPause(Reply<bool>),
     /// Count the children.
     Count(Reply<Counts>),
     /// Get the directory of the tree and the path of this supervisor.
@@ -76,7 +80,7 @@ pub struct Supervisor {
     pub(crate) plan: Plan,
     pub(crate) entries: ChildMap<Key, ChildEntry>,
     pub(crate) ids: HashMap<String, Key>,
-    /// For stopping all children together.
+    /// For stopping all children together, and for a pause.
     pub(crate) timer: Option<AbortHandle>,
     pub(crate) keys: u64,
     pub(crate) started_at: Instant,
@@ -111,9 +115,8 @@ impl Actor for Supervisor {
         args.directory.orphans.wait_until_ended().await;
         args.admit(ctx)?;
         let mut supervisor = Self::new(args, ctx);
-        let spec = supervisor.args.spec.clone();
-        for child in spec.children.iter().chain(&supervisor.restore()) {
-            if let Err(error) = supervisor.start_static(child.clone()).await {
+        for (key, child) in supervisor.start_order() {
+            if let Err(error) = supervisor.start_static(key, child).await {
                 supervisor.wind_down(Exit::Shutdown).await;
                 return Err(supervisor.args.fail(error));
             }
@@ -137,6 +140,7 @@ impl Actor for Supervisor {
             Msg::Delete { id, reply } => reply.send(self.delete(&id)),
             Msg::Snapshot { dynamic_max, reply } => reply.send(self.snapshot(dynamic_max)),
             Msg::Update(update) => self.update(*update),
+            Msg::EndPause(reply) => reply.send(self.end_pause()),
             Msg::Count(reply) => reply.send(self.counts()),
             Msg::Place(reply) => {
                 let SupervisorArgs { directory, path, .. } = &self.args;
@@ -159,9 +163,13 @@ impl Supervisor {
         let (reports, received) = ReportSender::new(ctx.me());
         let (max, period) = args.spec.intensity;
         let infra_budget = Intensity::new(INFRA_MAX, INFRA_PERIOD);
+        let mut plan = Plan::new(args.spec.strategy, Intensity::new(max, period), infra_budget)
+            .auto_shutdown(args.spec.auto_shutdown);
+        if args.spec.has_pauses {
+            plan.allow_pauses();
+        }
         Self {
-            plan: Plan::new(args.spec.strategy, Intensity::new(max, period), infra_budget)
-                .auto_shutdown(args.spec.auto_shutdown),
+            plan,
             args,
             engine: ctx.engine().clone(),
             reports,
@@ -177,11 +185,25 @@ impl Supervisor {
         }
     }
 
+    /// Returns the static and the stored children with their keys, those that are still running first (SV-4).
+    fn start_order(&mut self) -> Vec<(Key, ChildSpec)> {
+        let (spec, stored) = (self.args.spec.clone(), self.restore());
+        let (mut running, mut others) = (Vec::new(), Vec::new());
+        for child in spec.children.iter().cloned().chain(stored) {
+            let previous = &self.args.directory.previous_children;
+            let is_running = previous.is_running(|| self.args.path_of(&child.id));
+            let list = if is_running { &mut running } else { &mut others };
+            list.push((self.next_place(), child));
+        }
+        running.append(&mut others);
+        running
+    }
+
     /// Adds a static child and waits until it has started.
-    async fn start_static(&mut self, child: ChildSpec) -> Result<(), SuperviseError> {
+    async fn start_static(&mut self, key: Key, child: ChildSpec) -> Result<(), SuperviseError> {
         let id = child.id.clone();
         let (told, mut answer) = oneshot::channel();
-        let key = self.add(child, Box::new(move |start| drop(told.send(start.map(drop)))));
+        self.add_at(Some(key), child, Box::new(move |start| drop(told.send(start.map(drop)))));
         let decisions = self.plan.start(key);
         self.execute(decisions);
         loop {
@@ -199,6 +221,24 @@ impl Supervisor {
                 Err(TryRecvError::Empty) => {}
             }
             self.step().await;
+        }
+    }
+
+    /// Returns a key behind all others. The room between two keys is for children that a later spec puts there.
+    pub(crate) fn next_place(&mut self) -> Key {
+        self.keys += 1 << 20;
+        Key(self.keys)
+    }
+
+    /// Sends a report to the supervisor after some time, and cancels the previous such report.
+    pub(crate) fn arm_timer(&mut self, after: Duration, report: Report) {
+        let reports = self.reports.clone();
+        let timer = self.engine.runtime().spawn_boxed(async move {
+            tokio::time::sleep(after).await;
+            reports.send(report);
+        });
+        if let Some(timer) = self.timer.replace(timer.abort_handle()) {
+            timer.abort();
         }
     }
 

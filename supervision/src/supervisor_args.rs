@@ -4,9 +4,8 @@ use std::cell::LazyCell;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use mobula_actors::id::ActorId;
 use mobula_actors::spawner::{Spawner, TreePath};
-use mobula_actors::{Context, Exit, Fault};
+use mobula_actors::{Context, Fault};
 
 use crate::child_entry::ChildEntry;
 use crate::directory::Directory;
@@ -27,7 +26,7 @@ pub struct SupervisorArgs {
     /// Empty for the root; otherwise it ends with a slash.
     pub(crate) path: String,
     /// The name of the root.
-    tree: Option<Arc<str>>,
+    pub(crate) tree: Option<Arc<str>>,
     hook: Option<Hook>,
     pub(crate) store: Option<Arc<dyn TreeStore>>,
     /// The reason why the first start failed.
@@ -104,18 +103,6 @@ impl SupervisorArgs {
     pub(crate) fn tree_path(&self, id: &str) -> Option<TreePath> {
         let tree = self.tree.as_deref().filter(|_| self.spec.strategy != Strategy::Dynamic)?;
         Some(TreePath { tree: tree.into(), child: self.path_of(id) })
-    }
-
-    /// Writes the crash report of a supervisor that gives up because of the child that has failed last.
-    pub(crate) fn report_giving_up(&self, exit: &Exit, last: Option<&(Box<str>, ActorId, Exit)>) {
-        let (tree, supervisor, (max, period)) =
-            (self.tree.as_deref(), self.own_path(), self.spec.intensity);
-        let cause = last
-            .map(|(id, actor, exit)| format!("; its child {id:?} ({actor}) ended last: {exit}"));
-        tracing::error!(
-            target: "mobula::supervision", tree, supervisor, max, ?period,
-            "a supervisor gives up, and has stopped its children: {exit}{}", cause.unwrap_or_default()
-        );
     }
 
     /// Logs an event and passes it to the hook. It is only built if someone is interested.

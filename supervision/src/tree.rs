@@ -2,7 +2,10 @@
 
 use std::any::Any;
 use std::fmt;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use mobula_actors::id::{ActorId, Epoch};
@@ -13,6 +16,7 @@ use tokio::sync::oneshot;
 use crate::directory::{Directory, Reference, Replication};
 use crate::dynamic::Template;
 use crate::error::{SuperviseError, TreeError};
+use crate::giving_up::Pauses;
 use crate::info::{ChildInfo, Counts};
 use crate::previous::PreviousChild;
 use crate::spec::{ChildSpec, SupervisorSpec};
@@ -356,7 +360,23 @@ impl Tree {
     /// Waits until the supervisor has ended and returns its exit:
     /// [`Exit::MaxIntensity`](mobula_actors::Exit) if it gave up,
     /// [`Exit::NoProc`](mobula_actors::Exit) if it had already ended.
+    ///
+    /// A tree [on the cluster](SupervisorSpec::on_cluster) that gives up reports that here too, although it
+    /// starts its children again after a pause.
     pub async fn wait(&self) -> mobula_actors::Exit {
+        let (mut ended, mut paused) = (pin!(self.wait_past_pauses()), pin!(self.pauses().wait()));
+        poll_fn(|cx| match ended.as_mut().poll(cx) {
+            Poll::Pending if self.path.is_empty() => {
+                paused.as_mut().poll(cx).map(|()| mobula_actors::Exit::MaxIntensity)
+            }
+            ended => ended,
+        })
+        .await
+    }
+
+    /// Like [`wait`](Self::wait), but a pause is no end. Internal: no promise of stability.
+    #[doc(hidden)]
+    pub async fn wait_past_pauses(&self) -> mobula_actors::Exit {
         self.ended().await.unwrap_or(mobula_actors::Exit::NoProc)
     }
 
@@ -370,6 +390,10 @@ impl Tree {
     pub(crate) fn name(&self) -> String {
         let path = self.path.trim_end_matches('/');
         if path.is_empty() { "tree".into() } else { path.into() }
+    }
+
+    pub(crate) fn pauses(&self) -> &Pauses {
+        &self.directory.pauses
     }
 
     /// Converts a path from the root into one from here.

@@ -105,8 +105,11 @@ impl Supervisor {
         if entry.is_temporary() {
             return answer(id, reply)(Ok(None));
         }
-        let is_running = self.plan.state(key) == Some(ChildState::Running);
-        if is_running || self.plan.state(key) == Some(ChildState::Stopped) {
+        let state = self.plan.state(key);
+        let is_running = state == Some(ChildState::Running);
+        // The new spec may be what a paused child needs in order to start.
+        let is_paused = self.plan.is_paused() && !entry.is_starting();
+        if is_running || is_paused || state == Some(ChildState::Stopped) {
             entry.replace(recipe, is_running, answer(id, reply));
             if !is_running {
                 self.adopt_rules(key);

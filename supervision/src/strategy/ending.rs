@@ -11,7 +11,7 @@ impl Plan {
             return Vec::new();
         }
         self.ending = Some(exit);
-        self.group = None;
+        (self.group, self.pause) = (None, None);
         if self.strategy == Strategy::Dynamic {
             return self.stop_all();
         }

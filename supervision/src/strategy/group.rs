@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use mobula_actors::{Exit, Restart};
 
-use super::{ChildState, Decision, Key, Plan};
+use super::{ChildState, Decision, Key, Pause, Plan, Strategy};
 
 #[derive(Debug, Default)]
 pub(super) struct Group {
@@ -54,8 +54,20 @@ impl Plan {
         let from = self.group.as_ref().and_then(Group::first).map_or(from, |first| first.min(from));
         child.prepare_after(exit);
         child.state = ChildState::Restarting;
-        let mut group = Group { after: child.wait_after(exit, now, chance), ..Group::default() };
-        for (key, child) in self.children.iter_mut_from(from) {
+        let after = child.wait_after(exit, now, chance);
+        self.restart_group(from, after, |_| true)
+    }
+
+    /// Restarts the children from `from` on whose state `is_included`. The first start waits for `after`.
+    pub(super) fn restart_group(
+        &mut self,
+        from: Key,
+        after: Duration,
+        is_included: fn(ChildState) -> bool,
+    ) -> Vec<Decision> {
+        let mut group = Group { after, ..Group::default() };
+        let children = self.children.iter_mut_from(from);
+        for (key, child) in children.filter(|(_, child)| is_included(child.state)) {
             let runs = child.state == ChildState::Running || child.ordered;
             match child.state {
                 // A requested start continues on its own; a terminated child stays stopped.
@@ -70,8 +82,13 @@ impl Plan {
             }
             group.to_start.insert(key);
         }
-        let waits = group.current.is_some();
         self.group = Some(group);
+        self.step_group_unless_waiting()
+    }
+
+    /// Continues the group, unless it is waiting for a child to stop.
+    pub(super) fn step_group_unless_waiting(&mut self) -> Vec<Decision> {
+        let waits = self.group.as_ref().is_some_and(|group| group.current.is_some());
         if waits { Vec::new() } else { self.step_group() }
     }
 
@@ -121,14 +138,27 @@ impl Plan {
                 return vec![Decision::Stop { child: key }];
             }
         }
+        match self.pause {
+            Some(Pause::Due(length)) => {
+                self.pause = Some(Pause::Begun);
+                return vec![Decision::Pause(length)];
+            }
+            Some(Pause::Begun) => return Vec::new(),
+            None => {}
+        }
+        let mut starts = Vec::new();
         while let Some(key) = group.to_start.pop_first() {
             let Some(child) = self.children.get_mut(&key) else { continue };
             if child.state == ChildState::Restarting && !child.ordered {
-                group.current = Some(key);
-                return vec![child.order_again(key, std::mem::take(&mut group.after))];
+                starts.push(child.order_again(key, std::mem::take(&mut group.after)));
+                // Independent children form a group only for a pause, and must not hold each other up.
+                if self.strategy != Strategy::OneForOne {
+                    group.current = Some(key);
+                    return starts;
+                }
             }
         }
         self.group = None;
-        Vec::new()
+        starts
     }
 }

@@ -12,6 +12,7 @@ mod model;
 mod nested;
 mod node_loss;
 mod orphans;
+mod pauses;
 mod plan;
 mod print;
 mod probe;

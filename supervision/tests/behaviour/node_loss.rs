@@ -283,3 +283,27 @@ async fn a_tree_that_is_started_again_has_the_children_that_it_had() {
     while get(&tree, "a").await.0 < 9 {}
     tree.stop(secs(60)).await;
 }
+
+// SV-4
+#[tokio::test]
+async fn running_children_are_adopted_before_any_other_starts_and_keep_their_places() {
+    let bench = Bench::new();
+    let cluster = Cluster::new(&bench, false);
+    let previous = |id: &str, run| PreviousChild {
+        id: id.into(),
+        actor: cluster.next_id(),
+        last: Epoch(7),
+        run,
+        state: None,
+    };
+    let previous = vec![previous("model", None), previous("ledger", Some((Epoch(5), node(1))))];
+    let spec = bench.spec().named("tree").child("model", bench.probe("model"));
+    let spec = spec.child("ledger", bench.probe("ledger"));
+    let tree = resume(&cluster.0.engine, Arc::new(cluster.clone()), spec, previous).await.unwrap();
+    let requests = cluster.0.state.lock().unwrap().requests.clone();
+    let adopted = Vec::from_iter(requests.iter().map(|request| request.order.adopted_from));
+    assert_eq!(adopted, [Some(node(1)), None]);
+    let ids = Vec::from_iter(tree.children().await.into_iter().map(|child| child.id));
+    assert_eq!(ids, ["model", "ledger"]);
+    tree.stop(secs(60)).await;
+}
