@@ -142,6 +142,8 @@ pub use trees::handle::{ClusterTree, ClusterTreeError};
 pub use trees::lines::TreeLine;
 #[cfg(feature = "net")]
 pub use trees::requests::TreeStatus;
+#[cfg(feature = "net")]
+pub use trees::retained::RetainedState;
 
 // The names of earlier releases.
 #[cfg(feature = "net")]
@@ -190,6 +192,7 @@ pub mod limits {
     pub use crate::trees::handle::TREE_REQUEST_TIMEOUT;
     pub use crate::trees::lines::TREE_LINES_MAX;
     pub use crate::trees::orphans::ORPHAN_GRACE;
+    pub use crate::trees::retained::RETENTION;
     pub use crate::trees::root_spawner::STORED_CHILDREN_MAX;
 }
 

@@ -5,6 +5,7 @@ mod missing;
 #[cfg(feature = "tasks")]
 mod node;
 mod observe;
+mod trees;
 #[cfg(feature = "tasks")]
 mod workflows;
 
@@ -51,6 +52,10 @@ enum Command {
     /// Shows the supervision trees of all nodes.
     #[command(after_help = OBSERVE_HELP)]
     Tree(ObserveArgs),
+    /// Starts the children of a tree on the cluster that has given up, without waiting for its next attempt.
+    Retry(trees::RetryArgs),
+    /// Lists the checkpoints of children that a deploy has removed from their trees, or deletes one.
+    Retained(trees::RetainedArgs),
     /// Shows the usage of the object stores of all nodes, and their largest objects.
     #[command(after_help = OBSERVE_HELP)]
     Objects(ObserveArgs),
@@ -123,6 +128,8 @@ fn main() -> ExitCode {
         Command::Show(flags) => access::show(&flags.file),
         Command::Status(flags) => observe::status(&flags),
         Command::Tree(flags) => observe::tree(&flags),
+        Command::Retry(flags) => trees::retry(&flags),
+        Command::Retained(flags) => trees::retained(&flags),
         Command::Objects(flags) => observe::objects(&flags),
         Command::Pending(flags) => observe::pending(&flags),
         #[cfg(feature = "tasks")]

@@ -100,6 +100,7 @@ async fn be_the_new_program(version: &str) {
             let (node, tree) = harmless::program(Node::builder(), &["orders"]);
             (node, tree.named("store"))
         }
+        "early end" => return drop(Node::builder().host::<harmless::Shop>().start().await),
         "larger" => harmless::program(Node::builder(), &["orders", "refunds"]),
         _ => harmful::program(Node::builder().with(Prices("CHF")), &["refunds"]),
     };
@@ -149,6 +150,9 @@ async fn it_names_what_a_deploy_would_refuse_lose_or_change_and_is_silent_otherw
         (code, json.parse().ok()),
         (0, Some(serde_json::json!({ "is_safe": true, "findings": [added] })))
     );
+
+    let (code, text) = check("early end", &[]).await;
+    assert!(code == 0 && text.contains("unchecked: tree shop: it is running"), "{text}");
 
     let (code, text) = check("renamed", &[]).await;
     assert!(

@@ -2,7 +2,10 @@
 
 #[cfg(all(feature = "cli", feature = "operate"))]
 mod check;
+#[cfg(feature = "cli")]
+mod commands;
 mod ends;
+mod giving_up;
 mod joins;
 mod keys;
 mod ledger;

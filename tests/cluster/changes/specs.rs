@@ -1,5 +1,6 @@
 //! A tree on the cluster follows the spec that its nodes declare.
 
+use mobula::node::TreeLine;
 use mobula::prelude::*;
 use mobula::testing::{Cluster, Program, eventually};
 
@@ -9,6 +10,8 @@ use super::PATIENCE;
 pub enum TillMsg {
     Add(u64),
     AddSlowly(u64),
+    /// Answers once its state is stored.
+    Save(Reply<()>),
     /// Answers with its limit, its sum, and the number of times that it has had other arguments.
     Read(Reply<(u64, u64, u64)>),
 }
@@ -36,13 +39,14 @@ macro_rules! version {
                     if limit == 0 { Err(Fault::new("as planned")) } else { Ok(Self { limit, changes, ..before }) }
                 }
 
-                async fn handle(&mut self, msg: TillMsg, _: &mut Context<Self>) -> Result<(), Fault> {
+                async fn handle(&mut self, msg: TillMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
                     match msg {
                         TillMsg::Add(more) => self.sum += more,
                         TillMsg::AddSlowly(more) => {
                             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
                             self.sum += more;
                         }
+                        TillMsg::Save(reply) => ctx.reply_when_stored(reply, ()),
                         TillMsg::Read(reply) => reply.send((self.limit, self.sum, self.changes)),
                     }
                     Ok(())
@@ -112,7 +116,7 @@ async fn has(
     .await
 }
 
-/// TD-1, UP-1.
+/// TD-1, UP-1, RZ-1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deploy_changes_the_tree_at_its_end_and_a_rollback_changes_it_back() {
     let old = old::program(Strategy::OneForOne, &[("orders", 5), ("stock", 1), ("fax", 1)]);
@@ -121,6 +125,9 @@ async fn a_deploy_changes_the_tree_at_its_end_and_a_rollback_changes_it_back() {
     child(&cluster, "orders").await.send(TillMsg::Add(40)).await.unwrap();
 
     replace_oldest(&cluster, 2, &new).await;
+    // No checkpoint has this when the child is removed.
+    child(&cluster, "fax").await.send(TillMsg::Add(3)).await.unwrap();
+    assert_eq!(read(&cluster, "fax").await, (1, 3, 0));
     has(&cluster, &["orders", "stock", "fax"], Some("2 of 3 nodes declare")).await;
     assert_eq!(read(&cluster, "orders").await, (5, 40, 0));
     replace_oldest(&cluster, 1, &new).await;
@@ -134,6 +141,7 @@ async fn a_deploy_changes_the_tree_at_its_end_and_a_rollback_changes_it_back() {
     replace_oldest(&cluster, 3, &old).await;
     has(&cluster, &["orders", "stock", "fax"], None).await;
     assert_eq!(read(&cluster, "orders").await, (5, 40, 2));
+    assert_eq!(read(&cluster, "fax").await, (1, 3, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -164,14 +172,45 @@ async fn a_tree_survives_a_deploy_that_no_longer_has_one_of_its_kinds() {
     let cluster =
         start(&Program::new(|node| node.host::<old::Till>().host::<other::Till>()).with_tree(both))
             .await;
-    child(&cluster, "orders").await.send(TillMsg::Add(40)).await.unwrap();
+    for (id, sum) in [("orders", 40), ("register", 9)] {
+        let till = child(&cluster, id).await;
+        till.send(TillMsg::Add(sum)).await.unwrap();
+        till.call(TillMsg::Save).timeout(PATIENCE).await.unwrap();
+    }
     replace_oldest(&cluster, 3, &old::program(Strategy::OneForOne, &[("orders", 5)])).await;
     has(&cluster, &["orders"], None).await;
     assert_eq!(read(&cluster, "orders").await, (5, 40, 0));
 
     replace_oldest(&cluster, 3, &other::program(Strategy::OneForOne, &[("register", 2)])).await;
     has(&cluster, &["register"], None).await;
-    assert_eq!(read(&cluster, "register").await, (2, 0, 0));
+    assert_eq!(read(&cluster, "register").await, (2, 9, 1));
+
+    replace_oldest(&cluster, 3, &old::program(Strategy::OneForOne, &[("orders", 5)])).await;
+    has(&cluster, &["orders"], None).await;
+    assert_eq!(read(&cluster, "orders").await, (5, 40, 0));
+}
+
+/// RZ-1.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_kind_of_a_child_finds_its_own_state_again() {
+    let cluster = Cluster::new();
+    let program = Program::new(|node| node.host::<old::Till>().host::<other::Till>());
+    let node = cluster.add(&program.with_tree(old::tree(Strategy::OneForOne, &[("a", 1)]))).await;
+    let becomes = async |kind: &str, spec| {
+        node.supervise(spec).await.unwrap_err();
+        let has_kind = |line: &TreeLine| line.kind == kind && line.state == "running";
+        let shop = node.cluster_tree("shop");
+        eventually(async || shop.status().await.unwrap().lines.iter().any(has_kind)).await;
+    };
+    child(&cluster, "a").await.send(TillMsg::Add(40)).await.unwrap();
+
+    becomes("test.register", other::tree(Strategy::OneForOne, &[("a", 1)])).await;
+    child(&cluster, "a").await.send(TillMsg::Add(2)).await.unwrap();
+    assert_eq!(read(&cluster, "a").await, (1, 2, 0));
+    becomes("test.till", old::tree(Strategy::OneForOne, &[("a", 1)])).await;
+    assert_eq!(read(&cluster, "a").await, (1, 40, 0));
+    becomes("test.register", other::tree(Strategy::OneForOne, &[("a", 1)])).await;
+    assert_eq!(read(&cluster, "a").await, (1, 2, 0));
 }
 
 /// A till whose sum has become a text, so that it cannot read the checkpoints of the others.

@@ -125,10 +125,11 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ]),
     ("mobula.trees/1", &[
         (&["Find", "Claim", "Orphans", "Declared", "Declaration"], Right(Start), Ordinary),
+        (&["Root.Retry"], Right(Start), Ordinary),
         (&["Adopt", "Council"], Right(Start), DestroysState),
-        (&["Root.Status", "Root.SpecDiffers"], Right(Members), Ordinary),
+        (&["Root.Status", "Root.SpecDiffers", "Retained"], Right(Members), Ordinary),
         (&["Root.Child"], Right(Find), Ordinary),
-        (&["Root.Remove", "Root.Stop"], Right(End), DestroysState),
+        (&["Root.Remove", "Root.Stop", "Root.DeleteRetained"], Right(End), DestroysState),
     ]),
 
     // Keyed actors, entities and workflows. The first two names stand for the protocols of all kinds.

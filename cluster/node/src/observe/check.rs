@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::check::{Description, Direction, Finding, Outline, Rehearsal};
+use crate::check::{Description, Direction, Effect, Finding, Outline, Rehearsal};
 use crate::cluster::Cluster;
 
 /// Returns the types of this node.
@@ -19,6 +19,13 @@ pub(super) async fn judge(
     let Rehearsal { outline, trees, .. } = new;
     let mut findings =
         described(cluster.clone(), move |own| own.read(&outline, Direction::NewToOld)).await?;
+    // The rehearsal may have ended before the program got to a tree, and only its user knows that.
+    for name in cluster.trees.of_programs() {
+        if trees.iter().all(|(declared, _)| *declared != name) {
+            let text = "it is running, and the new program has not declared it during the check";
+            findings.push(Finding::new(Effect::Unchecked, format!("tree {name}"), text));
+        }
+    }
     let mut roots = Vec::new();
     for (name, spec) in trees {
         roots.extend(cluster.trees.alike(&spec));

@@ -4,6 +4,7 @@ use std::fmt;
 
 use mobula_actors::wire::stored;
 
+use crate::trees::retained::RETENTION;
 use crate::trees::stored_spec::{StoredChild, StoredSpec};
 
 /// One difference between the spec of a tree and another.
@@ -80,12 +81,16 @@ pub(crate) fn described(changes: &[Change]) -> String {
 
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let days = RETENTION.as_secs() / 86_400;
+        let rollback = format!("which a rollback finds for {days} days");
         match self {
             Self::Rules => write!(f, "the strategy or the limits of restarts change"),
             Self::Order => write!(f, "the order of the children changes, from the next root on"),
             Self::Add(id) => write!(f, "the child {id:?} is added"),
-            Self::Remove(id) => write!(f, "the child {id:?} is removed with its state"),
-            Self::Kind(id) => write!(f, "the child {id:?} gets another kind and loses its state"),
+            Self::Remove(id) => write!(f, "the child {id:?} is removed with its state, {rollback}"),
+            Self::Kind(id) => {
+                write!(f, "the child {id:?} gets another kind and loses its state, {rollback}")
+            }
             Self::Args(id) => write!(f, "the child {id:?} gets other arguments"),
             Self::Settings(id) => write!(f, "the child {id:?} gets other settings"),
         }

@@ -1,9 +1,9 @@
 //! The councils in which this node is a member. This module drives their state machines, and starts
 //! or ends the root of a tree on this node when a council elects or replaces it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use mobula_actors::SpawnBoxed;
@@ -164,6 +164,12 @@ impl Councils {
         self.seats().get(id)?.tree_root.clone()
     }
 
+    /// Returns the running tree with this name if its root is on this node.
+    pub(crate) fn root_named(&self, name: &str) -> Option<(CouncilId, Arc<TreeRoot>)> {
+        let id = self.ruled().into_iter().find(|id| id.name == name)?;
+        self.tree_root(&id).map(|root| (id, root))
+    }
+
     pub(crate) fn fact(&self, id: &CouncilId, key: &str) -> Option<Bytes> {
         self.seats().get(id)?.council.fact(key).cloned()
     }
@@ -276,7 +282,7 @@ impl Trees {
                 let (tree, bytes) = (&id.name, value.len());
                 return tracing::warn!(
                     target: "mobula::node", tree, key, bytes,
-                    "a council cannot store this: a tree may use {COUNCIL_BYTES_MAX} bytes; split the tree or keep large state in objects"
+                    "a council cannot store this: a tree may use {COUNCIL_BYTES_MAX} bytes, including what `mobula retained` lists; split the tree or keep large state in objects"
                 );
             }
         }
@@ -375,20 +381,23 @@ impl Trees {
     /// Advances the state machines when they are due, until the node stops.
     pub(crate) async fn keep_councils(self: Arc<Self>) {
         let mut second = std::pin::pin!(self.peers.each_second.notified());
+        let mut draining = BTreeSet::new();
         loop {
             let rescheduled = self.councils.rescheduled.notified();
             let now = self.peers.membership.now();
             let rest = self.councils.due().map(|due| due.since(now));
             tokio::select! {
-                            () = &mut second => {
-                                second.set(self.peers.each_second.notified());
-                                self.look_for_members();
-            self.follow_declarations();
-                            }
-                            () = self.councils.candidates.notified() => self.look_for_members(),
-                            () = tokio::time::sleep(rest.unwrap_or_default()), if rest.is_some() => {}
-                            () = rescheduled => continue,
-                        }
+                () = &mut second => {
+                    second.set(self.peers.each_second.notified());
+                    self.look_for_members();
+                    self.follow_declarations();
+                    self.end_pauses_for_drains(&mut draining);
+                    self.expire_retained(SystemTime::now());
+                }
+                () = self.councils.candidates.notified() => self.look_for_members(),
+                () = tokio::time::sleep(rest.unwrap_or_default()), if rest.is_some() => {}
+                () = rescheduled => continue,
+            }
             let now = self.peers.membership.now();
             let is_due =
                 |seat: &CouncilSeat| seat.council.poll_timeout().is_some_and(|due| due <= now);

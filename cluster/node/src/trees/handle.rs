@@ -109,6 +109,24 @@ impl ClusterTree {
         self.ask(TREE_REQUEST_TIMEOUT, |reply| RootRequest::Remove(id.into(), reply)).await
     }
 
+    /// Starts the children of a tree that has given up, without waiting for the end of its pause. Returns
+    /// `false` if the tree was not paused, and then changes nothing.
+    ///
+    /// # Errors
+    /// Fails if the tree cannot be reached, or if this node lacks the right `start`.
+    pub async fn retry(&self) -> Result<bool, ClusterTreeError> {
+        self.ask(TREE_REQUEST_TIMEOUT, RootRequest::Retry).await
+    }
+
+    /// Deletes the [retained checkpoint](Node::retained_states) of a child that a deploy has removed, if there
+    /// is one. A rollback then starts the child without a state.
+    ///
+    /// # Errors
+    /// Fails if the tree cannot be reached, or if this node lacks the right `end`.
+    pub async fn delete_retained(&self, id: &str) -> Result<(), ClusterTreeError> {
+        self.ask(TREE_REQUEST_TIMEOUT, |reply| RootRequest::DeleteRetained(id.into(), reply)).await
+    }
+
     /// Stops the tree for the whole cluster. Children that have not ended after `timeout` are killed.
     ///
     /// # Errors
@@ -131,7 +149,9 @@ impl ClusterTree {
             let root = self.root().await?;
             match root.call(message).timeout(rest).await {
                 Ok(answer) => return Ok(answer),
-                Err(error @ CallError::Rejected(Why::Denied(_))) => return Err(error.into()),
+                Err(error @ CallError::Rejected(Why::Denied(_) | Why::Incompatible(_))) => {
+                    return Err(error.into());
+                }
                 Err(_) => sleep(ASK_AGAIN).await,
             }
         }

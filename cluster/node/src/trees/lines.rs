@@ -41,6 +41,12 @@ pub struct TreeLine {
     pub left_out: usize,
 }
 
+impl TreeLine {
+    /// The [state](Self::state) of the root of a tree on the cluster that has given up, and pauses before it
+    /// tries again.
+    pub const GIVEN_UP: &str = "given up";
+}
+
 pub(crate) fn line(peers: &Peers, branch: &Branch) -> TreeLine {
     let child = branch.child.as_ref();
     let kind = match child {
@@ -48,11 +54,13 @@ pub(crate) fn line(peers: &Peers, branch: &Branch) -> TreeLine {
         None if branch.left_out > 0 => String::new(),
         _ => "supervisor".into(),
     };
+    let has_given_up = branch.below.is_some_and(|below| below.has_given_up);
+    let state = child.map_or("running", |child| child.state.name());
     TreeLine {
         depth: branch.depth,
         name: cut(&branch.name),
         kind,
-        state: child.map_or("running", |child| child.state.name()).into(),
+        state: if has_given_up { TreeLine::GIVEN_UP } else { state }.into(),
         below: branch.below.map(|below| below.to_string()),
         actor: branch.actor,
         epoch: child.map(|child| child.epoch),

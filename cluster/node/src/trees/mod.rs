@@ -4,7 +4,8 @@
 //! from the [`candidates`], store what it needs to start again ([`stored_spec`], [`records`]) and elect
 //! the next root. [`root`] starts the tree or takes it over; the [`orphans`] are children that continue
 //! until then. Through a [`handle`], any node sends [`requests`] to the current root. The root makes [`updates`]
-//! when the [`declarations`] of the nodes have [`changes`].
+//! when the [`declarations`] of the nodes have [`changes`]. The checkpoint of a child that such an update
+//! removes is [`retained`].
 
 mod candidates;
 pub(crate) mod changes;
@@ -13,10 +14,12 @@ pub(crate) mod councils;
 mod declarations;
 pub(crate) mod handle;
 pub(crate) mod lines;
+mod new_start;
 pub(crate) mod orphans;
 pub(crate) mod protocol;
 mod records;
 pub(crate) mod requests;
+pub(crate) mod retained;
 pub(crate) mod root;
 pub(crate) mod root_spawner;
 pub(crate) mod stored_root;

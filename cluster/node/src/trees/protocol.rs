@@ -13,6 +13,7 @@ use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
 use crate::trees::orphans::Orphan;
 use crate::trees::requests::RootRequest;
+use crate::trees::retained::RetainedState;
 use mobula_decisions::council::Message;
 
 #[derive(Serialize, Deserialize)]
@@ -35,6 +36,8 @@ pub(crate) enum TreeMsg {
     Declared { name: String, differs: Reply<Option<String>> },
     /// Asks for the spec that the receiver has declared for a tree.
     Declaration { id: CouncilId, spec: Reply<Option<Payload>> },
+    /// Asks for the retained checkpoints of the trees whose roots are on the receiver.
+    Retained(Reply<Vec<RetainedState>>),
 }
 
 protocol!(TreeMsg = "mobula.trees/1", cold);
@@ -53,6 +56,7 @@ impl NodeProtocol for TreeMsg {
             | Self::Council { .. }
             | Self::Declared { .. }
             | Self::Declaration { .. }
+            | Self::Retained(_)
             | Self::Root { .. } => Ok(()),
         }
     }
@@ -84,6 +88,7 @@ impl NodeProtocol for TreeMsg {
                 });
                 spec.send(declared.map(|it| Payload(it.encode())));
             }
+            Self::Retained(reply) => reply.send(trees.retained_here()),
             Self::Root { name, request } => {
                 let runtime = trees.peers.system.runtime().clone();
                 runtime.spawn_boxed(async move { trees.answer(&name, request).await });

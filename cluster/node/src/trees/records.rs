@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::code::is_code_kind;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
+use crate::trees::retained::retained_kinds;
 use crate::trees::root::SPEC;
 use crate::trees::stored_spec::{StoredChild, StoredSpec, decode_with_args};
 
@@ -60,12 +61,12 @@ pub(super) fn encoded(record: &impl Serialize) -> Bytes {
     postcard::to_allocvec(record).unwrap_or_default().into()
 }
 
-/// Whether these records name a child of a code kind.
+/// Whether these records name a child of a code kind, or retain the checkpoint of one.
 pub(super) fn has_code(charter: &Charter<NodeId>) -> bool {
     let specs = charter.facts(SPEC).flat_map(|bytes| StoredSpec::decode(bytes));
     let added = charter.facts(ADDED).flat_map(|bytes| postcard::from_bytes::<Added>(bytes));
-    let mut children = specs.flat_map(|spec| spec.parts.children).chain(added.map(|it| it.child));
-    children.any(|child| is_code_kind(&child.kind))
+    let children = specs.flat_map(|spec| spec.parts.children).chain(added.map(|it| it.child));
+    children.map(|child| child.kind).chain(retained_kinds(charter)).any(|kind| is_code_kind(&kind))
 }
 
 impl Trees {
@@ -97,16 +98,31 @@ impl Trees {
 
     /// Removes the spec of an added child that has become part of the tree's spec.
     pub(super) fn erase_added(&self, id: &CouncilId, child: &str) {
-        let keys = [spec_of(child)];
-        if self.councils.fact(id, &keys[0]).is_some() {
-            self.change_council(id, |council, now, out| council.remove(now, &keys, out));
-        }
+        self.remove_facts(id, &[spec_of(child)]);
     }
 
     /// Removes all records of a child, except its entry in the original spec of the tree.
     pub(super) fn erase_child(&self, id: &CouncilId, child: &str) {
-        let keys = [spec_of(child), identity_of(child), state_of(child)];
-        self.change_council(id, |council, now, out| council.remove(now, &keys, out));
+        self.remove_facts(id, &[spec_of(child), identity_of(child), state_of(child)]);
+    }
+
+    /// Removes facts in one write, if the council has any of them.
+    pub(super) fn remove_facts(&self, id: &CouncilId, keys: &[String]) {
+        if keys.iter().any(|key| self.councils.fact(id, key).is_some()) {
+            self.change_council(id, |council, now, out| council.remove(now, keys, out));
+        }
+    }
+
+    /// Stores the spec of a tree. The children that it has `lost` keep only their checkpoints (RZ-1).
+    pub(super) fn store_spec(&self, id: &CouncilId, spec: &StoredSpec, lost: &[StoredChild]) {
+        for child in lost {
+            self.retain(id, child);
+            self.erase_child(id, &child.id);
+        }
+        let spec = spec.encode();
+        if self.councils.fact(id, SPEC).as_ref() != Some(&spec) {
+            self.have_kept(id, SPEC.into(), spec, Box::new(|| {}));
+        }
     }
 
     /// Extends the original spec of a tree by the children that were added at run time.

@@ -36,12 +36,13 @@ pub(crate) enum RootRequest {
     Remove(String, Reply<()>),
     Stop(Duration, Reply<()>),
     SpecDiffers(Reply<Option<String>>),
+    Retry(Reply<bool>),
+    DeleteRetained(String, Reply<()>),
 }
 
 impl Trees {
     pub(crate) async fn answer(&self, name: &str, request: RootRequest) {
-        let Some(id) = self.councils.ruled().into_iter().find(|id| id.name == name) else { return };
-        let Some(root) = self.councils.tree_root(&id) else { return };
+        let Some((id, root)) = self.councils.root_named(name) else { return };
         let Some(tree) = root.tree() else { return };
         // The handle of a root that has stepped down answers as if the tree were empty.
         let is_current = || !root.has_stepped_down() && self.councils.rules(&id);
@@ -56,6 +57,14 @@ impl Trees {
             RootRequest::Remove(child, reply) => {
                 // Both fail if there is no such child, which is the result that was asked for.
                 let _ = (tree.terminate(&child).await, tree.delete(&child).await);
+                let is_stored = self.councils.flush(&id).await;
+                reply_if(reply, (), || is_stored && is_current());
+            }
+            RootRequest::Retry(reply) => reply_if(reply, tree.end_pause().await, is_current),
+            RootRequest::DeleteRetained(child, reply) => {
+                self.delete_retained(&id, &child);
+                // A spec may have been waiting because its child cannot read that state.
+                root.following.lock().unsettle();
                 let is_stored = self.councils.flush(&id).await;
                 reply_if(reply, (), || is_stored && is_current());
             }

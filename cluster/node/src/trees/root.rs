@@ -7,6 +7,7 @@
 //!   next root of the tree finds the children that are still running.
 //! - **RE-3** A root that leaves in order has no child on its way between two nodes. A child that ends for a
 //!   move from then on waits for the next root, with its messages.
+//! - **RE-4** Too many restarts do not end a program's tree, and with it the council: the root only pauses.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -155,6 +156,25 @@ impl Trees {
         }
     }
 
+    /// Ends the pauses of the roots here if a node has begun to drain, since a paused child cannot move.
+    /// `known` has the nodes that were draining at the previous call.
+    pub(super) fn end_pauses_for_drains(&self, known: &mut BTreeSet<NodeId>) {
+        let roots = self.councils.roots();
+        if roots.is_empty() {
+            return;
+        }
+        let members = self.peers.members().into_iter();
+        let draining = members.filter(|member| member.draining).map(|member| member.node).collect();
+        if std::mem::replace(known, draining).is_superset(known) {
+            return;
+        }
+        for tree in roots.iter().filter_map(|(root, _)| root.tree().cloned()) {
+            self.peers.system.runtime().spawn_boxed(async move {
+                tree.end_pause().await;
+            });
+        }
+    }
+
     /// Returns the node that runs the root of the tree with this name, or is about to start it.
     // Boxed, so that it is compiled only in this crate.
     #[inline(never)]
@@ -186,6 +206,9 @@ impl Trees {
                 child.settings.restart == Restart::Temporary && !running.contains(&child.id);
             let is_known =
                 root.declares(&child.id) || self.hosting.kinds.contains_key(child.kind.as_str());
+            if !has_ended && !is_known {
+                self.retain(id, child);
+            }
             if has_ended || !is_known {
                 self.erase_child(id, &child.id);
             }
@@ -211,14 +234,15 @@ impl Placer {
         let id = CouncilId { name: name.clone(), started: trees.peers.engine.next_id() };
         let is_declared = !spec.is_fixed() && Tree::check_spec(&spec).is_ok();
         let exists = async |node| {
+            let again = trees.start_again(&name, &stored).await;
             if is_declared {
                 trees.declare_to(node, &name, stored.clone()).await;
             }
-            SuperviseError::Exists { name: name.clone(), node }
+            again?.ok_or_else(|| SuperviseError::Exists { name: name.clone(), node })
         };
         let claimed = match trees.claim(&id).await {
             Ok(claimed) => claimed,
-            Err(node) => return Err(exists(node).await),
+            Err(node) => return exists(node).await,
         };
         if let Err(Minority { seen, known }) = trees.peers.most_are_there().await {
             let others = "the others may already have this tree: try again when most nodes answer";
@@ -228,7 +252,7 @@ impl Placer {
         let root = TreeRoot::new(stored.clone(), &stored);
         let founded = match claimed.redeem(|| trees.found_council(&id, root.clone())) {
             Ok(founded) => founded,
-            Err(node) => return Err(exists(node).await),
+            Err(node) => return exists(node).await,
         };
         if !founded {
             let why = "its node is in too many councils: start the tree on another node";
@@ -293,6 +317,7 @@ impl Placer {
     ) -> Result<Tree, SuperviseError> {
         let trees = &self.trees;
         let spawner = RootSpawner::new(NodeSpawner(self.clone()), id.clone(), root.clone(), stored);
+        let spec = if stored.is_internal() { spec } else { spec.with_pauses() };
         let tree = resume(&trees.peers.system, Arc::new(spawner), spec, former).await?;
         // This is the only place that sets it.
         let _ = root.tree.set(tree.clone());
@@ -300,7 +325,7 @@ impl Placer {
         let (ended, weak) = (tree.clone(), Arc::downgrade(trees));
         let (id, root) = (id.clone(), root.clone());
         trees.peers.system.runtime().spawn_boxed(async move {
-            ended.wait().await;
+            ended.wait_past_pauses().await;
             if let Some(trees) = weak.upgrade().filter(|_| !root.has_stepped_down()) {
                 trees.declarations.withdraw(&id);
                 // A tree that ends by itself or is stopped ends for the whole cluster.
@@ -345,11 +370,8 @@ impl Placer {
         let spec = trees.councils.fact(id, SPEC).ok_or("the council does not hold its spec")?;
         let mut spec = StoredSpec::decode(&spec)?;
         if let Some(declared) = trees.declarations.of(id) {
-            let before = spec.encode();
-            spec.mend(trees, &declared).iter().for_each(|removed| trees.erase_child(id, removed));
-            if spec.encode() != before {
-                trees.have_kept(id, SPEC.into(), spec.encode(), Box::new(|| {}));
-            }
+            let removed = spec.mend(trees, &declared);
+            trees.store_spec(id, &spec, &removed);
         }
         let mut stored = spec.clone();
         trees.restore_added(id, &mut stored);

@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 use mobula_actors::carrier::{BoxFuture, Carrier};
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Child, Notice, Request, Spawner, Started, TreePath, Watch};
-use mobula_actors::{Control, Exit, SpawnError};
-use mobula_decisions::council::Council;
+use mobula_actors::{Control, Exit, Fault, SpawnError};
+use mobula_decisions::council::{Council, Input};
 use mobula_supervision::ChildParts;
 
 use crate::placing::NodeSpawner;
@@ -28,14 +28,17 @@ pub(super) struct RootSpawner {
     spawner: NodeSpawner,
     id: CouncilId,
     root: Arc<TreeRoot>,
-
+    /// Whether the tree ends when it gives up.
+    is_internal: bool,
     has_warned: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// This root has yet to start the child. If that fails, the next attempt needs the records.
+    /// This root has yet to start the child.
     Inherited,
+    /// That start has just failed. The child stops because of that, and the next attempt needs the records.
+    Failed,
     /// The records are removed when the child stops.
     Owned,
 }
@@ -49,7 +52,7 @@ impl RootSpawner {
     ) -> Self {
         let children = stored.ids().into_iter().map(|child| (child, Stage::Inherited));
         *root.children.lock() = children.collect();
-        Self { spawner, id, root, has_warned: Arc::default() }
+        Self { spawner, id, root, is_internal: stored.is_internal(), has_warned: Arc::default() }
     }
 
     fn trees(&self) -> &Arc<Trees> {
@@ -65,21 +68,45 @@ impl RootSpawner {
             return self.spawner.start(request).await;
         }
         self.trees().record_identity(&self.id, &child, request.order.id);
+        self.restore_retained(&child, &mut request);
         request.order.watch = request.order.watch.take().map(|watch| self.recorder(&child, watch));
-        let started = if stage == Some(Stage::Inherited) && request.order.epoch > Epoch(1) {
-            self.take_over(&child, request).await?
-        } else {
-            self.spawner.start(request).await?
-        };
-        self.root.children.lock().insert(child, Stage::Owned);
+        let started =
+            if stage.is_some_and(|stage| stage != Stage::Owned) && request.order.epoch > Epoch(1) {
+                self.take_over(&child, request).await.inspect_err(|_| {
+                    self.root.children.lock().insert(child.clone(), Stage::Failed);
+                })?
+            } else {
+                self.spawner.start(request).await?
+            };
+        self.root.children.lock().insert(child.clone(), Stage::Owned);
         if let Some(added) = added {
+            let kind = added.kind.clone();
             self.trees().record_added(&self.id, added);
+            self.trees().release_retained(&self.id, &child, &kind);
         }
         Ok(started)
     }
 
-    /// Starts a child of the previous root. If that fails because of a node, the supervisor sees a run
-    /// that has ended and restarts it; an error would make it stop all other children.
+    /// Gives a child that returns to the tree the checkpoint with which it has left (RZ-1).
+    fn restore_retained(&self, child: &str, Request { seed, order, .. }: &mut Request) {
+        if order.epoch > Epoch(1) || order.checkpoint.is_some() {
+            return;
+        }
+        let Some(retained) = self.trees().retained(&self.id, child, seed.kind()) else { return };
+        // An earlier root may have started the child already, and died before it had stored the spec.
+        let state = self.trees().councils.fact(&self.id, &state_of(child)).unwrap_or(retained);
+        tracing::info!(target: "mobula::node", tree = self.id.name, child, "a child starts from its retained state");
+        self.trees().step_council(&self.id, Input::Write(state_of(child), state.clone()));
+        order.checkpoint = Some(state.clone());
+        // The supervisor needs it too, in case the run fails before its first checkpoint.
+        if let Some(watch) = &order.watch {
+            let (actor, epoch, stored) = (order.id, order.epoch, Box::new(|| {}));
+            watch.notice(Notice::Checkpoint { actor, epoch, sequence: 0, state, stored });
+        }
+    }
+
+    /// Starts a child of the previous root. If that fails, the supervisor sees a run that has ended and
+    /// restarts it; an error would make it release all children and their references (RE-4).
     async fn take_over(&self, child: &str, request: Request) -> Result<Started, SpawnError> {
         let exit = match self.spawner.start(request.clone()).await {
             Err(SpawnError::Start(exit)) if exit.is_infrastructure() => exit,
@@ -97,7 +124,11 @@ impl RootSpawner {
                 );
                 return Err(SpawnError::Start(Exit::Ignored));
             }
-            result => return result,
+            // These restarts would end an internal tree, so its take-over is repeated instead.
+            Err(error) if self.is_internal => return Err(error),
+            result @ (Ok(_) | Err(SpawnError::Start(Exit::Ignored))) => return result,
+            Err(SpawnError::Start(exit)) => exit,
+            Err(error) => Exit::InitFailed(Fault::new(error.to_string())),
         };
         if let Some(watch) = &request.order.watch {
             watch.notice(Notice::Ended {
@@ -180,8 +211,10 @@ impl Spawner for RootSpawner {
 
     fn child_stopped(&self, path: &TreePath) {
         let mut children = self.root.children.lock();
-        let is_final = |stage: &Stage| *stage == Stage::Owned || self.root.tree().is_some();
-        if children.get(&path.child).is_some_and(is_final) && !self.root.has_stepped_down() {
+        let Some(stage) = children.get_mut(&path.child) else { return };
+        if *stage == Stage::Failed {
+            *stage = Stage::Inherited;
+        } else if !self.root.has_stepped_down() {
             children.remove(&path.child);
             drop(children);
             // The next root starts all children of the original spec, from their checkpoints.

@@ -65,7 +65,7 @@ impl StoredSpec {
 
     /// Makes the spec one that this node can start, with the help of its own declaration. Returns the
     /// children that it has removed, because no node has their kinds any more.
-    pub(super) fn mend(&mut self, trees: &Trees, declared: &Self) -> Vec<String> {
+    pub(super) fn mend(&mut self, trees: &Trees, declared: &Self) -> Vec<StoredChild> {
         let (tree, members) = (self.parts.name.clone(), trees.peers.members());
 
         let declared_kinds = declared.kinds();
@@ -77,10 +77,9 @@ impl StoredSpec {
                             && member.kinds.contains(&child.kind))
                 })
         };
-        let removed =
-            Vec::from_iter(self.parts.children.extract_if(.., is_gone).map(|child| child.id));
+        let removed = Vec::from_iter(self.parts.children.extract_if(.., is_gone));
         for child in &removed {
-            tracing::warn!(target: "mobula::node", tree, child, "a child is removed: no node hosts or declares its kind any more");
+            tracing::warn!(target: "mobula::node", tree, child = child.id, "a child is removed: no node hosts or declares its kind any more");
         }
         for child in &mut self.parts.children {
             let Some(own) = declared.child(&child.id).filter(|own| own.kind == child.kind) else {
@@ -112,6 +111,11 @@ impl StoredSpec {
         }
     }
 
+    /// Removes a child, and returns it.
+    pub(super) fn take(&mut self, id: &str) -> Option<StoredChild> {
+        self.parts.children.extract_if(.., |child| child.id == id).next()
+    }
+
     /// Returns all but the children.
     pub(super) fn rules(&self) -> Parts<()> {
         let Parts { strategy, intensity, backoff, auto_shutdown, .. } = self.parts;
@@ -125,6 +129,13 @@ impl StoredSpec {
 
     pub(crate) fn ids(&self) -> BTreeSet<String> {
         self.parts.children.iter().map(|child| child.id.clone()).collect()
+    }
+
+    /// Whether this is a tree that Mobula starts for a detached Python actor or a reservation. No program
+    /// declares those, and they end when they give up.
+    pub(super) fn is_internal(&self) -> bool {
+        let children = &self.parts.children;
+        !children.is_empty() && children.iter().all(|child| child.kind.starts_with("mobula."))
     }
 
     pub(crate) fn has_code(&self) -> bool {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::SpawnBoxed;
-use mobula_supervision::Tree;
+use mobula_supervision::{Tree, TreeError};
 use tokio::time::{Instant, timeout};
 
 use crate::check::{Effect, Finding};
@@ -13,8 +13,8 @@ use crate::trees::changes::{Change, Elements, described};
 use crate::trees::councils::CouncilId;
 use crate::trees::declarations::Verdict;
 use crate::trees::records::state_of;
-use crate::trees::root::{SPEC, TreeRoot};
-use crate::trees::stored_spec::StoredSpec;
+use crate::trees::root::TreeRoot;
+use crate::trees::stored_spec::{StoredChild, StoredSpec};
 
 /// How long a child may take to restart with its new spec, before the root goes on with the next one.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
@@ -37,6 +37,11 @@ pub(super) struct Following {
 impl Following {
     pub(super) fn settle(&mut self) {
         self.is_settled = true;
+    }
+
+    /// Has the root look at the declarations again, without waiting.
+    pub(super) fn unsettle(&mut self) {
+        (self.is_settled, self.not_before) = (false, None);
     }
 }
 
@@ -68,20 +73,21 @@ impl Trees {
 
     /// Hears of a declaration. Returns the reason if it is not going to be applied yet.
     pub(super) async fn declared(self: &Arc<Self>, name: &str) -> Option<String> {
-        let id = self.councils.ruled().into_iter().find(|id| id.name == name)?;
-        let root = self.councils.tree_root(&id)?;
+        let (id, root) = self.councils.root_named(name)?;
         let verdict = self.survey(&id, &root).await;
-        let mut following = root.following.lock();
-        (following.is_settled, following.not_before) = (false, None);
-        drop(following);
+        root.following.lock().unsettle();
         self.follow_declarations();
+        // A new node may have the program that a tree needs after it has given up.
+        if let Some(tree) = root.tree() {
+            tree.end_pause().await;
+        }
         if let Verdict::Disputed(why) = verdict { Some(why) } else { None }
     }
 
     /// Says what a spec would do to a tree. Returns `None` unless its root is on this node.
     pub(crate) fn findings(&self, name: &str, spec: &[u8]) -> Option<Vec<Finding>> {
-        let id = self.councils.ruled().into_iter().find(|id| id.name == name)?;
-        let current = self.councils.tree_root(&id)?.spec.lock().clone();
+        let (id, root) = self.councils.root_named(name)?;
+        let current = root.spec.lock().clone();
         let finding = |change: Change| {
             let has_state = |child: &str| self.councils.fact(&id, &state_of(child)).is_some();
             let loses =
@@ -100,15 +106,24 @@ impl Trees {
         })
     }
 
+    /// Returns the names of the trees of programs whose roots are on this node.
+    pub(crate) fn of_programs(&self) -> Vec<String> {
+        self.names_of(|spec| !spec.is_internal())
+    }
+
     /// Returns the names of the trees whose roots are on this node, and that have the kinds of `spec`.
     pub(crate) fn alike(&self, spec: &[u8]) -> Vec<String> {
         let Ok(kinds) = StoredSpec::decode(spec).map(|spec| spec.kinds()) else {
             return Vec::new();
         };
-        let is_alike = |id: &CouncilId| {
-            self.councils.tree_root(id).is_some_and(|root| root.spec.lock().kinds() == kinds)
+        self.names_of(|other| other.kinds() == kinds)
+    }
+
+    fn names_of(&self, is_selected: impl Fn(&StoredSpec) -> bool) -> Vec<String> {
+        let has_such_spec = |id: &CouncilId| {
+            self.councils.tree_root(id).is_some_and(|root| is_selected(&root.spec.lock()))
         };
-        self.councils.ruled().into_iter().filter(is_alike).map(|id| id.name).collect()
+        self.councils.ruled().into_iter().filter(has_such_spec).map(|id| id.name).collect()
     }
 
     /// Returns whether the tree has the spec that all nodes declare.
@@ -126,6 +141,7 @@ impl Trees {
             Verdict::Agreed(next, changes) => {
                 tracing::info!(target: "mobula::node", tree, "a tree takes a new spec: {}", described(&changes));
                 let failure = self.apply(id, root, running, &next, &changes).await.err();
+                running.end_pause().await;
                 let failure = failure.map(|why| {
                     format!("the spec that all nodes declare could not be applied: {why}")
                 });
@@ -156,7 +172,7 @@ impl Trees {
         for change in changes {
             // The next root goes on from here.
             if self.hosting.is_draining() {
-                self.store_spec(id, root);
+                self.store_spec_of(id, root, &[]);
                 return Ok(());
             }
             result = self
@@ -166,15 +182,11 @@ impl Trees {
             if result.is_err() || root.has_stepped_down() {
                 break;
             }
-            // The next root would not adopt a child that it does not know.
-            if matches!(change, Change::Add(_) | Change::Kind(_) | Change::Remove(_)) {
-                self.store_spec(id, root);
-            }
         }
         if result.is_ok() && !root.has_stepped_down() {
             *root.spec.lock() = Arc::new(next.clone());
         }
-        self.store_spec(id, root);
+        self.store_spec_of(id, root, &[]);
         let mut stored = StoredSpec::clone(&root.spec.lock());
         self.restore_added(id, &mut stored);
         *root.kinds.lock() = stored.kinds();
@@ -191,10 +203,7 @@ impl Trees {
         change: &Change,
     ) -> Result<(), String> {
         if let Change::Remove(child) | Change::Kind(child) = change {
-            tree.remove_child(child, REMOVE_TIMEOUT).await.map_err(|error| error.to_string())?;
-            Arc::make_mut(&mut root.spec.lock()).parts.children.retain(|other| other.id != *child);
-            root.forget(child);
-            self.erase_child(id, child);
+            self.remove_declared(id, root, tree, child).await.map_err(|error| error.to_string())?;
         }
         match change {
             Change::Order | Change::Remove(_) => {}
@@ -223,19 +232,44 @@ impl Trees {
                             root.forget(&child.id);
                             self.erase_child(id, &child.id);
                         }
-                        return Err(error.to_string());
+                        return Err(match self.retained(id, &child.id, &child.kind) {
+                            Some(_) => {
+                                format!("{error}; `mobula retained` can delete its earlier state")
+                            }
+                            None => error.to_string(),
+                        });
                     }
                     Err(_) => return Err("it has not restarted in time".into()),
                 }
                 Arc::make_mut(&mut root.spec.lock()).put(child.clone(), before.as_deref());
+                if matches!(change, Change::Add(_) | Change::Kind(_)) {
+                    // The next root would not adopt a child that it does not know.
+                    self.store_spec_of(id, root, &[]);
+                    self.release_retained(id, &child.id, &child.kind);
+                }
                 self.erase_added(id, &child.id);
             }
         }
         Ok(())
     }
 
-    pub(super) fn store_spec(&self, id: &CouncilId, root: &TreeRoot) {
+    /// Removes a child from a tree and from its spec, and retains its checkpoint.
+    pub(super) async fn remove_declared(
+        &self,
+        id: &CouncilId,
+        root: &TreeRoot,
+        tree: &Tree,
+        child: &str,
+    ) -> Result<(), TreeError> {
+        tree.remove_child(child, REMOVE_TIMEOUT).await?;
+        let lost = Arc::make_mut(&mut root.spec.lock()).take(child);
+        root.forget(child);
+        self.store_spec_of(id, root, lost.as_slice());
+        Ok(())
+    }
+
+    fn store_spec_of(&self, id: &CouncilId, root: &TreeRoot, lost: &[StoredChild]) {
         let spec = root.spec.lock().clone();
-        self.have_kept(id, SPEC.into(), spec.encode(), Box::new(|| {}));
+        self.store_spec(id, &spec, lost);
     }
 }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mobula_actors::id::NodeId;
+use mobula_node::TreeLine;
 
 use super::model::{Cell, Section, Tone};
 use crate::report::{Departure, HISTORY, Problem, Query, Summary, Topic, now_us};
@@ -87,7 +88,11 @@ fn actor_problems(summaries: &[(NodeId, Summary)]) -> Vec<Cell> {
     }
     for child in nodes().flat_map(|node| &node.not_running) {
         let id = child.line.actor.map_or_else(|| child.path.clone(), |actor| actor.to_string());
-        problems.push(Cell::actor(format!("{} is not running", path(&child.path)), id));
+        let problem = match child.line.state.as_str() {
+            TreeLine::GIVEN_UP => "has given up, and tries again after a pause",
+            _ => "is not running",
+        };
+        problems.push(Cell::actor(format!("{} {problem}", path(&child.path)), id));
     }
     for group in nodes().flat_map(|node| &node.pending) {
         let text = format!("No node has room for an actor of kind {}", kind(&group.kind));

@@ -232,6 +232,9 @@ fn supervised(child: &TreeLine) -> Finding {
             (Tone::Warning, "cannot be inspected", vec![reason.into()])
         }
         ("restarting", _) => not_running("Its supervisor will restart it after a back-off."),
+        (TreeLine::GIVEN_UP, _) => not_running(
+            "It has given up, and tries again after a pause. `mobula retry` ends the pause.",
+        ),
         (TREE_ENDED, _) => not_running(
             "Its supervision tree has ended: it was stopped, or gave up after too many restarts.",
         ),

@@ -1,0 +1,65 @@
+//! `mobula retry` and `mobula retained`.
+
+use mobula::cluster::Identity;
+use mobula::testing::{Cluster, eventually};
+
+use super::PATIENCE;
+use super::giving_up::{BookMsg, book, has_given_up, program, read, set_away, store, tree};
+
+/// Runs `mobula` against a cluster, with `flags` behind those for the cluster. Returns its exit code and output.
+async fn mobula(cluster: &Cluster, subcommand: &str, flags: &[&str]) -> (i32, String) {
+    let (folder, identity) = (tempfile::tempdir().unwrap(), Identity::generate());
+    let (key, certificate) = (folder.path().join("key"), folder.path().join("certificate"));
+    identity.save(&key).unwrap();
+    let admitted = cluster.key().admit(identity.peer_key(), PATIENCE);
+    std::fs::write(&certificate, admitted.to_text()).unwrap();
+    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_mobula"));
+    command.args([subcommand, "--address", &cluster.nodes()[0].addresses()[0]]);
+    command.arg("--key").arg(key).arg("--certificate").arg(certificate).args(flags);
+    let output = command.output().await.unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), text)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retry_starts_a_tree_that_has_given_up() {
+    let (cluster, database) = (Cluster::new(), "away until a retry");
+    let node = cluster.add(&program(database, &["cash"])).await;
+    assert_eq!(mobula(&cluster, "retry", &["books"]).await, (0, "books is not paused\n".into()));
+    let (code, text) = mobula(&cluster, "retry", &["boks"]).await;
+    assert!(code == 1 && text.contains("found no tree \"boks\""), "{text}");
+
+    set_away(database, true);
+    book(&node, "cash").await.send(BookMsg::Panic).await.unwrap();
+    has_given_up(&node).await;
+    // The tree also tries again by itself, and is not paused for that moment.
+    let has_retried = (0, "books starts its children again\n".to_owned());
+    eventually(async || mobula(&cluster, "retry", &["books"]).await == has_retried).await;
+}
+
+/// RZ-1.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retained_lists_and_deletes_the_state_of_a_removed_child() {
+    let (cluster, database) = (Cluster::new(), "beside removed children");
+    let node = cluster.add(&program(database, &["cash", "fax", "telex"])).await;
+    for id in ["fax", "telex"] {
+        store(&book(&node, id).await, 41).await;
+    }
+    assert_eq!(mobula(&cluster, "retained", &[]).await, (0, "nothing is retained\n".into()));
+
+    node.supervise(tree(database, &["cash"])).await.unwrap_err();
+    eventually(async || node.retained_states().await.unwrap().len() == 2).await;
+    let (code, text) = mobula(&cluster, "retained", &[]).await;
+    assert!(code == 0 && text.contains("books  telex  test.book"), "{text}");
+    let (code, text) = mobula(&cluster, "retained", &["--delete", "books", "cash"]).await;
+    assert!(code == 1 && text.contains("retains no child \"cash\""), "{text}");
+    assert_eq!(mobula(&cluster, "retained", &["--delete", "books", "telex"]).await.0, 0);
+    let (_, json) = mobula(&cluster, "retained", &["--json"]).await;
+    let listed = json.parse::<serde_json::Value>().unwrap()["retained"].take();
+    assert!(listed[0]["child"] == "fax" && listed[1].is_null(), "{listed}");
+
+    node.supervise(tree(database, &["cash", "fax", "telex"])).await.unwrap_err();
+    assert!(read(&book(&node, "telex").await).await.is_empty());
+    assert_eq!(read(&book(&node, "fax").await).await, [41]);
+    assert_eq!(node.retained_states().await, Ok(Vec::new()));
+}
