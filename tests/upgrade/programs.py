@@ -116,11 +116,18 @@ def unpack(release: str, program: Path) -> Path:
 def files_of(folder: Path) -> dict[str, Path]:
     """Returns the modules and pages by their names. The pages replace `test_manual`, which runs them all."""
     modules = [*folder.glob("python/tests/test*.py"), *folder.glob("python/tests/installed/test*.py")]
+    modules = [module for module in modules if not is_run_by_quick_tier(module)]
     pages = [folder / "README.md", folder / "python/README.md", *folder.glob("docs/**/*.md")]
     return {
         **{module.stem: module for module in sorted(modules) if module.stem != "test_manual"},
         **{str(page.relative_to(folder)): page for page in sorted(pages)},
     }
+
+
+def is_run_by_quick_tier(module: Path) -> bool:
+    """One module needs a program with few features. `tests/run` builds that, and has the same module."""
+    own = ROOT / "python/tests/installed/test_missing_features.py"
+    return module.name == own.name and module.read_bytes() == own.read_bytes()
 
 
 def choose(files: dict[str, dict[str, Path]], patterns: list[str]) -> list[tuple[str, str, Path]]:
