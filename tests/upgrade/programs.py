@@ -43,6 +43,8 @@ NEEDS_NEWER_LIBRARY = (
     # pyarrow 21 marks the times of day in a test's input as UTC, and misreads Spark's times before 1970.
     '["TimeInUtc"]',
     "in test_the_conventions_of_spark",
+    # A test's own task uses what `importlib.metadata` has only from Python 3.10 on.
+    "'PathDistribution' object has no attribute 'name'",
 )
 
 
@@ -218,7 +220,7 @@ def skip_line(run: Run, test: str, reason: str) -> str:
     lacking = re.search(r"needs (.*)|(.*) is not installed", reason)
     # Several libraries do not exist for the oldest Python, and the other run reports what could be installed.
     if not lacking or run.python != THIS_PYTHON:
-        return f"{start}: {reason}"
+        return f"{start}: with Python {run.python}, {reason}"
     return f"{start} needs {(lacking[1] or lacking[2]).replace('PyTorch', 'torch')}"
 
 

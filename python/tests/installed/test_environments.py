@@ -122,7 +122,7 @@ class Environments(TestCase):
         """EK-2: no index has numpy."""
 
         def facts():
-            names = [it.name for it in import_module("importlib.metadata").distributions()]
+            names = [it.metadata["Name"] for it in import_module("importlib.metadata").distributions()]
             return import_module("added").__version__, find_spec("numpy").origin, names.count("numpy")
 
         env = mobula.Env([other_wheel(self.folder, "added", "1.0", "numpy>=1")], keep_installed=True)
