@@ -221,8 +221,9 @@ def server_for(job):
     from pydantic_ai.mcp import MCPToolset
 
     arguments = [str(Path(__file__).with_name("agents_mcp.py")), job.folder]
+    transport = StdioTransport(sys.executable, arguments, keep_alive=False)
     # By default a server gets 5 s to start, which would let the load of the machine decide the outcome.
-    return MCPToolset(StdioTransport(sys.executable, arguments, keep_alive=False), id="far", init_timeout=None)
+    return MCPToolset(transport, id="far", init_timeout=None)
 
 
 async def with_mcp(job):
