@@ -31,7 +31,7 @@ def main() -> int:
         if arguments.skips:
             return int(not skips.report_log(arguments.skips.read_text(errors="replace")))
         elif arguments.install:
-            install(tier.requirements or "requirements.txt", arguments.install)
+            install(tier.requirements or "requirements.txt", arguments.install.absolute())
         elif arguments.no_run:
             prepare(tier)
         else:
