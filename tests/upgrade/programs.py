@@ -209,7 +209,7 @@ def outcomes_of(result: Result, run: Run, report: Path) -> Outcomes:
     for test, tracebacks in list(outcomes.failed.items()):
         needs_library = all(any(text in it for text in NEEDS_NEWER_LIBRARY) for it in tracebacks)
         if run.python == OLDEST_PYTHON and needs_library:
-            outcomes.skipped[test] = f"Python {run.python} has no recent version of a library that it uses"
+            outcomes.skipped[test] = "a library that it uses has no recent version"
             del outcomes.failed[test]
     return outcomes
 
