@@ -327,7 +327,7 @@ pub mod prelude {
     #[cfg(feature = "durable")]
     pub use crate::durable::{DurableBuilder as _, DurableNode as _, DurableTrees as _};
     #[cfg(feature = "keyed")]
-    pub use crate::keyed::{KeyedBuilder as _, KeyedNode as _};
+    pub use crate::keyed::{KeyedBuilder as _, KeyedContext as _, KeyedNode as _};
     #[cfg(feature = "net")]
     pub use crate::net::{Allowlist, Identity, Membership};
     pub use crate::node::Node;

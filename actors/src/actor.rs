@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Fault};
 use crate::settings::Run;
 use crate::spec::Spec;
+use crate::wire::arguments::NamedArguments;
 use crate::wire::stored::encode_state;
 use crate::wire::{Protocol, Wire};
 
@@ -154,6 +155,25 @@ pub trait Actor: Sized + Send + 'static {
         async {}
     }
 
+    /// Like [`stop`](Self::stop), which it calls by default, for an actor that needs its context there. The last
+    /// checkpoint has been taken, and the timers and pipes that it starts end with the run.
+    fn stop_with_context(
+        self,
+        exit: &Exit,
+        ctx: &mut Context<Self>,
+    ) -> impl Future<Output = ()> + Send {
+        let _ = ctx;
+        self.stop(exit)
+    }
+
+    /// Whether a message cannot be serialised, so that a run handles it before it moves (DP-4).
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    fn stays_on_its_node(_: &Self::Msg) -> bool {
+        false
+    }
+
     /// Describes an actor of this type that starts with `args`.
     fn spec(args: Self::Args) -> Spec<Self> {
         Spec::new(args)
@@ -210,6 +230,21 @@ pub trait Actor: Sized + Send + 'static {
 pub trait Kind: Actor<Args: Wire, Msg: Protocol> {
     /// The name by which other nodes refer to this actor type.
     const NAME: &'static str;
+
+    /// The names of its arguments, if it has several.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    const NAMED_ARGUMENTS: Option<NamedArguments<Self::Args>> = None;
+
+    /// Whether its state derives `Serialize` without `Deserialize`, and so is not saved.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    #[must_use]
+    fn lacks_deserialize() -> bool {
+        false
+    }
 
     /// Returns the kind for these arguments, for an actor type that stands for several kinds.
     fn kind(args: &Self::Args) -> &'static str {

@@ -4,7 +4,7 @@ mod attach;
 pub(crate) mod checkpoint;
 pub(crate) mod fill;
 mod monitors;
-mod pipe;
+pub(crate) mod pipe;
 pub(crate) mod port;
 pub(crate) mod receipts;
 pub(crate) mod relations;
@@ -26,6 +26,7 @@ use tokio::task::{AbortHandle, JoinHandle};
 use crate::actor::Actor;
 use crate::cell::{Cell, CellState, Control, Envelope, Metadata};
 use crate::context::checkpoint::Checkpointing;
+use crate::context::pipe::Pipes;
 use crate::context::receipts::Receipts;
 use crate::context::relations::Relations;
 use crate::context::stash::Stash;
@@ -67,8 +68,8 @@ pub(crate) struct ColdState {
     watching: Option<Arc<()>>,
     /// Keep the monitors on each actor active.
     monitored: HashMap<ActorId, Arc<()>>,
-    /// Each running pipe has a clone. It is also set by ports and streams, whose messages are results too.
-    pipes: Option<Arc<()>>,
+    pipes: Pipes,
+    has_timers: bool,
     /// The number of handled messages that came from timers.
     pub(crate) ticks: u64,
     departing: Option<Box<Departing>>,

@@ -11,6 +11,7 @@
 
 mod attached;
 mod drain;
+pub(crate) mod inlet;
 pub(crate) mod inspect;
 mod names;
 pub(crate) mod receiver;

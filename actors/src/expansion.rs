@@ -21,10 +21,11 @@ use crate::messages::deadline::DEADLINE_MAX;
 use crate::messages::reply::Reply;
 use crate::messages::stream::StreamSender;
 use crate::wire::Wire;
+pub use crate::wire::arguments::NamedArguments;
 
 /// Saves and restores a `T` if serde can, and otherwise does nothing.
 #[derive(Debug)]
-pub struct StateOf<T>(PhantomData<T>);
+pub struct StateOf<T>(pub PhantomData<T>);
 
 impl<T: Wire> StateOf<T> {
     pub fn saved(state: &T) -> Option<&T> {
@@ -47,6 +48,35 @@ pub trait Unsaved<T> {
 }
 
 impl<T> Unsaved<T> for StateOf<T> {}
+
+/// With the next two traits, this warns of a state that has only one half of serde. It is called on a `&&&StateOf`.
+pub trait WithBothHalves {
+    fn lacks_deserialize(&self) -> bool {
+        false
+    }
+}
+
+impl<T: Wire> WithBothHalves for &&StateOf<T> {}
+
+pub trait WithOneHalf {
+    #[deprecated(
+        note = "this actor derives `Serialize` without `Deserialize`, so it loses its state when it restarts or \
+                moves: derive both, or add the option `no_checkpoints`"
+    )]
+    fn lacks_deserialize(&self) -> bool {
+        true
+    }
+}
+
+impl<T: serde::Serialize> WithOneHalf for &StateOf<T> {}
+
+pub trait WithoutSerde {
+    fn lacks_deserialize(&self) -> bool {
+        false
+    }
+}
+
+impl<T> WithoutSerde for StateOf<T> {}
 
 /// A state that a method with `#[stored]` can store.
 #[diagnostic::on_unimplemented(

@@ -73,6 +73,8 @@ pub use context::receipts::CheckpointError;
 pub use context::timer::Timer;
 pub use dead_letters::{DeadLetter, DeadLetters};
 pub use demand::device::DeviceLost;
+#[doc(hidden)]
+pub use engine::inlet::Inlet;
 pub use engine::inspect::{Actors, Inspection, RunState};
 #[doc(hidden)]
 pub use engine::receiver::Receive;
@@ -127,6 +129,7 @@ pub mod limits {
     pub use crate::messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX};
     pub use crate::messages::stream::STREAM_ITEMS;
     pub use crate::observe::SPANS_MAX;
+    pub use crate::runtime::departure::MOVE_PAUSE;
     pub use crate::runtime::message_loop::MESSAGES_PER_TURN;
     pub use crate::runtime::watchdog::HANDLER_LIMIT_MIN;
     pub use crate::settings::{MAILBOX_MESSAGES_DEFAULT, SHUTDOWN_DEFAULT, START_TIMEOUT_DEFAULT};

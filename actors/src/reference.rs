@@ -52,6 +52,8 @@ pub(crate) trait Router<M>: Send + Sync + 'static {
     fn key(&self) -> Option<&keyed::KeyAddress> {
         None
     }
+    /// Ends the actor, if the router stands for a single one.
+    fn end(&self, _exit: Exit, _kill: bool) {}
 }
 
 /// The route to an actor that may be on another node.
@@ -245,7 +247,8 @@ impl<M: Send + 'static> ActorRef<M> {
         async move { ended.await.unwrap_or(Exit::NoProc) }
     }
 
-    /// Ends the actor at the next point where its handler waits.
+    /// Ends the actor at the next point where its handler waits. A keyed actor returns to its last checkpoint, and
+    /// keeps its waiting messages.
     pub fn kill(&self) {
         self.end(Exit::Killed, true);
     }
@@ -260,7 +263,7 @@ impl<M: Send + 'static> ActorRef<M> {
             Route::Local(cell) if kill => cell.kill(exit),
             Route::Local(cell) => cell.stop(exit),
             Route::Remote(remote) => remote.carrier.stop(&remote.address, exit, kill),
-            Route::Routed(_) => {}
+            Route::Routed(router) => router.end(exit, kill),
         }
     }
 
@@ -363,6 +366,11 @@ impl<M: Protocol> ActorRef<M> {
 }
 
 impl<M: Send + 'static> RemoteActor<M> {
+    /// Saves the first look into the export table, for an id that is never in there.
+    fn note_absence(&self) {
+        self.absent_at.store(self.engine.exports_changes(), Ordering::Relaxed);
+    }
+
     fn local_cell(&self) -> Option<Arc<Cell<M>>> {
         let at = self.engine.exports_changes();
         if self.absent_at.load(Ordering::Relaxed) == at {

@@ -30,6 +30,8 @@ use crate::wire::Outgoing;
 
 #[doc(hidden)]
 pub use crate::runtime::scheduler::TaskHandle;
+#[doc(hidden)]
+pub use seed::Analyses;
 pub use seed::{Hosted, IntoSeed};
 
 /// A notice about a child for its supervisor.
@@ -112,6 +114,20 @@ pub trait Watch: Send + Sync + 'static {
     /// Returns what subscribes to topics in place of the child, such as its key.
     #[doc(hidden)]
     fn subscriber(&self) -> Option<Box<dyn std::any::Any + Send>> {
+        None
+    }
+
+    /// Called when a run sets its first timer.
+    #[doc(hidden)]
+    fn timer_is_set(&self) {}
+
+    /// Called in place of a checkpoint, if the child saves no state.
+    #[doc(hidden)]
+    fn has_no_state(&self) {}
+
+    /// Returns the watch itself, if it offers more to its child.
+    #[doc(hidden)]
+    fn as_any(&self) -> Option<&dyn Any> {
         None
     }
 }

@@ -14,7 +14,7 @@ use crate::reference::ActorRef;
 use crate::settings::{OnPartition, OnRestart, Restart, Run, Settings, Shutdown};
 use crate::spawner::Arrivals;
 use crate::wire::Outgoing;
-use crate::wire::stored::encode_args;
+use crate::wire::arguments::encode_args;
 
 /// Marks a [`Spec`] whose actor can be started many times with cloned arguments.
 #[derive(Debug)]
@@ -292,7 +292,7 @@ impl<A: Actor, R> Spec<A, R> {
         self.settings.place = place;
         self.portable = Some(Portable {
             kind: A::kind(&self.args),
-            encode: encode_args,
+            encode: encode_args::<A>,
             export: Engine::export_movable,
             refer: ActorRef::at,
         });

@@ -12,7 +12,9 @@
 //!   that another actor has forwarded returns `Unknown`, because its original message was handled.
 
 mod admission;
+mod aliases;
 mod analysis;
+pub(crate) mod arguments;
 mod decoding;
 #[doc(hidden)]
 pub mod detached;
@@ -29,6 +31,7 @@ mod shape;
 #[doc(hidden)]
 pub mod stored;
 mod trace;
+mod trial;
 
 use std::any::TypeId;
 use std::fmt;
@@ -47,16 +50,20 @@ pub(crate) use crate::wire::admission::admit;
 #[doc(hidden)]
 pub use crate::wire::admission::{Request, is_built_in};
 #[doc(hidden)]
-pub use crate::wire::analysis::Analysis;
-pub(crate) use crate::wire::analysis::{note_answer, sample};
+pub use crate::wire::aliases::Aliases;
 #[doc(hidden)]
-pub use crate::wire::decoding::Reading;
+pub use crate::wire::analysis::Analysis;
+pub(crate) use crate::wire::analysis::{note_answer, sample, sampler_of_state};
 pub(crate) use crate::wire::decoding::{
-    DecodeContext, Place, decode_into, decode_message, is_decoding_message_pack,
+    DecodeContext, Place, Slot, decode_into, decode_message, is_decoding_message_pack,
     refuse_after_decoding, with_decoding,
 };
+#[doc(hidden)]
+pub use crate::wire::decoding::{Reading, decode_passed_on};
 pub use crate::wire::decoding::{decode, decode_cold, sender};
 pub use crate::wire::discard::discarding;
+#[doc(hidden)]
+pub use crate::wire::discard::discarding_for;
 pub(crate) use crate::wire::discard::{discarding_by, unanswered};
 #[doc(hidden)]
 pub use crate::wire::encoding::pass_on_named;
@@ -128,6 +135,10 @@ pub trait Protocol: Wire {
     /// Whether the messages and their answers use a codec that all cold protocols share. It has the
     /// same bytes and compiles faster, but makes indirect calls for each number, text or element.
     const IS_COLD: bool = false;
+
+    /// Whether `#[mobula::actor]` has made its variants of methods.
+    #[doc(hidden)]
+    const HAS_METHODS: bool = false;
 
     /// The name under which a node's table of rights lists these messages, if they are Mobula's own.
     #[doc(hidden)]

@@ -29,6 +29,7 @@ pub(crate) fn all() -> Vec<(&'static str, String)> {
         ("actors::HANDLER_LIMIT_MIN", time(actors::HANDLER_LIMIT_MIN)),
         ("actors::DEADLINE_DEFAULT", time(actors::DEADLINE_DEFAULT)),
         ("actors::DEADLINE_MAX", time(actors::DEADLINE_MAX)),
+        ("actors::MOVE_PAUSE", time(actors::MOVE_PAUSE)),
         ("actors::MESSAGES_PER_TURN", count(actors::MESSAGES_PER_TURN as usize)),
         ("actors::CHECKPOINT_MESSAGES", count(actors::CHECKPOINT_MESSAGES as usize)),
         ("actors::CHECKPOINT_INTERVAL", time(actors::CHECKPOINT_INTERVAL)),

@@ -4,10 +4,12 @@
 //! |---|---|
 //! | the enum `CounterMsg` and its protocol | `messages` |
 //! | `CounterRef`, and the trait `CounterMethods` that gives it the methods | `reference` |
-//! | the traits `Actor` and `Kind` | `lifecycle`, and `dispatch` for `handle` |
+//! | the trait `Actor` | `lifecycle`, and `dispatch` for `handle` |
+//! | the trait `Kind` | `kind` |
 //! | the functions of `CounterMsg` that HTTP routes take | `routes` |
 
 mod dispatch;
+mod kind;
 mod lifecycle;
 mod messages;
 mod reference;

@@ -48,7 +48,7 @@ use syn::ItemImpl;
 /// | `#[serde(..)]` | applies to the variant of a method, or to the field of an argument |
 /// | `#[body]` on the only argument | makes it the whole body of an HTTP request |
 ///
-/// The arguments of the actor are those of `fn new` in the block. Without one, its argument is its first state.
+/// The arguments of the actor are those of `fn new` in the block, and travel under their names. Without `new`, its argument is its first state.
 #[proc_macro_attribute]
 pub fn actor(options: TokenStream, item: TokenStream) -> TokenStream {
     let Ok(mut block) = syn::parse::<ItemImpl>(item.clone()) else {

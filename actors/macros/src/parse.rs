@@ -14,6 +14,9 @@ pub(crate) use self::method::{Answer, Function, Method};
 pub(crate) use self::options::{Options, State};
 pub(crate) use self::parameter::Parameter;
 
+const ONLY_MESSAGES: &str =
+    "only a message can have this: make the method `pub`, and let it take `&mut self`";
+
 pub(crate) struct Actor {
     pub(crate) ty: Type,
     /// The last part of `ty`, from which the generated names are made.
@@ -62,15 +65,21 @@ impl Actor {
             let method = Method::parse(function, marks, &self.ty, &self.options)?;
             self.methods.push(method);
             Ok(())
+        } else if function.sig.ident == "new" && !has_self {
+            self.add_new(function, marks)
         } else {
-            marks.refuse_all(
-                "only a message can have this: make the method `pub`, and let it take `&mut self`",
-            )?;
-            if function.sig.ident == "new" && !has_self {
-                self.new = Some(Function::parse(function, &marks, &self.ty)?);
-            }
-            Ok(())
+            marks.refuse_all(ONLY_MESSAGES)
         }
+    }
+
+    fn add_new(&mut self, function: &ImplItemFn, mut marks: Marks) -> Result<()> {
+        let new = Function::parse(function, &marks, &self.ty)?;
+        let has_names = self.options.kind.is_some() && new.arguments().count() > 1;
+        self.new = Some(new);
+        if has_names {
+            marks.accept_aliases_and_defaults()?;
+        }
+        marks.refuse_all(ONLY_MESSAGES)
     }
 
     fn add_hook(&mut self, function: &ImplItemFn, marks: &Marks) -> Result<()> {
@@ -93,9 +102,8 @@ impl Actor {
                 "`#[on_start]` can only take the context; arguments go to `fn new`",
             )
         } else {
-            let stray =
-                hook.parameters.len() > 1 || hook.parameters.len() > hook.arguments().count();
-            (&mut self.on_stop, stray, "`#[on_stop]` can only take an `&Exit`")
+            let stray = hook.arguments().count() > 1;
+            (&mut self.on_stop, stray, "`#[on_stop]` can only take an `&Exit` and the context")
         };
         if stray {
             return Err(Error::new_spanned(&function.sig.inputs, remedy));

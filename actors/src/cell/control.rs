@@ -3,7 +3,10 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::cell::{CLOSED, Cell, RETIRED, STAYS, Signal};
+use crate::context::receipts::CheckpointError;
 use crate::engine::Engine;
 use crate::engine::inspect::Inspection;
 use crate::exit::Exit;
@@ -59,8 +62,7 @@ pub trait Control: Send + Sync + 'static {
     /// Asks the run to end without losing its work.
     #[doc(hidden)]
     fn depart(&self, how: Departure) {
-        let is_move = matches!(how, Departure::Move | Departure::MoveNow);
-        self.stop(if is_move { Exit::Drained } else { Exit::Shutdown });
+        self.stop(if how.is_move() { Exit::Drained } else { Exit::Shutdown });
     }
 
     /// Whether the run has refused the last request to move, because its checkpoint has failed.
@@ -72,6 +74,10 @@ pub trait Control: Send + Sync + 'static {
     /// Calls `report` when the run is between two messages. It is dropped if the run ends first.
     #[doc(hidden)]
     fn probe(&self, _report: Box<dyn FnOnce(Activity) + Send>) {}
+
+    /// Like [`probe`](Self::probe), with the state that a checkpoint would have.
+    #[doc(hidden)]
+    fn show_state(&self, _report: Box<dyn FnOnce(Result<Bytes, CheckpointError>) + Send>) {}
 
     /// Whether the actor runs on the runtime of this engine.
     #[doc(hidden)]
@@ -165,6 +171,10 @@ impl<M: Send + 'static> Control for Cell<M> {
 
     fn probe(&self, report: Box<dyn FnOnce(Activity) + Send>) {
         self.signal(Signal::Probe(report));
+    }
+
+    fn show_state(&self, report: Box<dyn FnOnce(Result<Bytes, CheckpointError>) + Send>) {
+        self.signal(Signal::ShowState(report));
     }
 
     fn runs_on(&self, engine: &Engine) -> bool {

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::collections::VecDeque;
 
-use crate::cell::state::{HOLDING, LEAVING, STAYS};
+use crate::cell::state::{HOLDING, LEAVING, Phase, STAYS};
 use crate::cell::{CellState, Envelope, Metadata, SIGNALLED};
 use crate::mailbox::sync::Ordering;
 
@@ -26,9 +26,23 @@ impl Held {
 }
 
 impl CellState {
-    /// Whether the run has been asked to depart. Its pipes then deliver their results as signals.
+    /// Whether the run departs, and does not serve meanwhile. Its pipes then deliver their results as signals.
     pub(crate) fn is_leaving(&self) -> bool {
         self.flags.load(Ordering::Acquire) & LEAVING != 0
+    }
+
+    pub(crate) fn set_leaving(&self, is_leaving: bool) {
+        if is_leaving {
+            self.flags.fetch_or(LEAVING, Ordering::SeqCst);
+        } else {
+            self.flags.fetch_and(!LEAVING, Ordering::SeqCst);
+        }
+    }
+
+    /// Whether there is a run that serves.
+    pub(crate) fn is_staying(&self) -> bool {
+        let inner = self.inner();
+        matches!(inner.phase, Phase::Starting | Phase::Running) && !self.is_leaving()
     }
 
     /// Whether the run cannot simply take the next message from its queue.

@@ -2,7 +2,10 @@
 
 use std::any::Any;
 
+use bytes::Bytes;
+
 use crate::cell::{Activity, Cell, CellState, KILLED, LEAVING, Phase, SIGNALLED, STAYS, STOPPING};
+use crate::context::receipts::CheckpointError;
 use crate::exit::Exit;
 use crate::id::Epoch;
 use crate::mailbox::sync::Ordering;
@@ -18,6 +21,10 @@ pub(crate) enum Signal {
     /// A message that overtakes the queue. The closure is code of the actor, and stores the message in
     /// an `Option` of its type.
     Notice(Box<dyn FnOnce(&mut dyn Any) + Send>),
+    /// The same, with a checkpoint after the message.
+    Reminder(Box<dyn FnOnce(&mut dyn Any) + Send>),
+    /// Asks for the state of the actor, when it is between two messages.
+    ShowState(Box<dyn FnOnce(Result<Bytes, CheckpointError>) + Send>),
     /// The supervisor has stored the checkpoint with this sequence number.
     Stored(u64),
     /// The next run; the actor knows its type.

@@ -17,7 +17,7 @@ use crate::messages::reply::Reply;
 use crate::runtime::alarm::wake_by;
 use crate::runtime::clock::{LAG_MAX, Moment};
 use crate::spawner::Notice;
-use crate::wire::{Place, stored};
+use crate::wire::{Place, Slot, sampler_of_state, stored};
 
 /// The number of messages between two checkpoints.
 pub const CHECKPOINT_MESSAGES: u32 = 1_000;
@@ -39,7 +39,8 @@ impl<A: Actor> Context<A> {
     pub fn restored<S: DeserializeOwned>(&mut self) -> Result<Option<S>, Fault> {
         let Some(bytes) = self.take_restored() else { return Ok(None) };
         let mut state = None;
-        let read = stored::decode_state(self.engine(), Place::cold(&mut state), &bytes);
+        let place = Place { slot: Slot::cold(&mut state), sampler: sampler_of_state::<A, S>() };
+        let read = stored::decode_state(self.engine(), place, &bytes);
         read.map(|()| state).map_err(|why| Fault::unreadable_checkpoint(&why))
     }
 
@@ -214,13 +215,27 @@ pub(crate) fn take_last_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>) ->
     true
 }
 
+/// Returns what a checkpoint would have now. An actor without a supervisor keeps its state to itself.
+#[cold]
+pub(crate) fn present_state<A: Actor>(
+    actor: Option<&A>,
+    ctx: &Context<A>,
+) -> Result<Bytes, CheckpointError> {
+    let actor = actor.filter(|_| ctx.checkpoint.kept).ok_or(CheckpointError::Unsupervised)?;
+    state_of(ctx.engine(), &|| actor.checkpoint(), CHECKPOINT_BYTES_MAX)
+}
+
 /// Returns `false` if the actor has a state that could not be sent.
 fn try_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>, is_last: bool) -> bool {
     ctx.checkpoint.wanted = false;
     ctx.checkpoint.messages = 0;
     let Some(supervision) = ctx.cell.supervision() else { return true };
     let max = if is_last { supervision.watch.checkpoint_bytes_max() } else { CHECKPOINT_BYTES_MAX };
-    let state = match state_of(ctx.engine(), &|| actor.checkpoint(), max) {
+    let state = state_of(ctx.engine(), &|| actor.checkpoint(), max);
+    if matches!(state, Err(CheckpointError::NoState)) {
+        supervision.watch.has_no_state();
+    }
+    let state = match state {
         Ok(state) => state,
         // Most actors take no checkpoints.
         Err(CheckpointError::NoState) if !ctx.tracks_checkpoints() => return true,

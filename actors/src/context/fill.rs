@@ -97,7 +97,8 @@ impl<A: Actor> Future for Fill<'_, A> {
         let this = self.get_mut();
         let cell = this.ctx.cell.clone();
         loop {
-            let is_moving = this.ctx.cold_ref().is_some_and(|cold| cold.is_moving());
+            let is_moving =
+                cell.is_leaving() && this.ctx.cold_ref().is_some_and(|it| it.is_moving());
             if this.batch.len() >= this.most || cell.is_signalled() || is_moving {
                 return this.end();
             }

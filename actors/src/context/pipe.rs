@@ -12,12 +12,22 @@ use crate::exit::{Exit, Fault};
 use crate::runtime::departure::{Departing, Departure, Step, Waiting};
 use crate::runtime::panics::{catch_panic, panic_text};
 
+/// Counts the running pipes of a run, each of which has a clone of a token.
+#[derive(Default)]
+pub(crate) struct Pipes {
+    /// The token for new pipes. It is also set by ports and streams, whose messages are results too.
+    current: Option<Arc<()>>,
+    /// That of the pipes which a move awaits while the run goes on serving (DP-1).
+    awaited: Option<Arc<()>>,
+}
+
 impl<A: Actor> Context<A> {
     /// Runs `future` concurrently with the mailbox and delivers its result as a message. If it
     /// panics, the run ends.
     ///
     /// An actor that moves or is drained first waits for its pipes and handles their results, so use
-    /// [`attach`](Self::attach) for what never ends. Any other end of the run drops the future.
+    /// [`attach`](Self::attach) for what never ends. One that moves goes on serving meanwhile.
+    /// Any other end of the run drops the future.
     ///
     /// # Examples
     /// ```
@@ -96,22 +106,25 @@ impl<A: Actor> Context<A> {
 impl ColdState {
     /// Records that something delivers results to this run, and returns what a pipe holds while it runs.
     pub(crate) fn expect_results(&mut self) -> Arc<()> {
-        self.pipes.get_or_insert_default().clone()
+        self.pipes.current.get_or_insert_default().clone()
     }
 
     /// Begins a departure. A later request changes it only if it is more urgent.
     pub(crate) fn depart(&mut self, how: Departure, waiting: usize) {
         match &mut self.departing {
-            Some(departing) if departing.is_move() && how == Departure::MoveNow => {
-                departing.how = how
-            }
+            Some(departing) if departing.is_move() && how.is_move() => departing.hurry(how),
             Some(departing) if !(departing.is_move() && how == Departure::DrainForGood) => {}
             // A run whose queue is closed has no successor that could take its messages.
             Some(departing) => departing.drain_instead(waiting),
             None => {
-                self.departing = Some(Box::new(Departing::new(how, waiting, self.pipes.is_some())));
+                self.pipes.await_current();
+                self.departing = Some(Box::new(Departing::new(how, waiting, &self.pipes)));
             }
         }
+    }
+
+    pub(crate) fn is_departing(&self) -> bool {
+        self.departing.is_some()
     }
 
     pub(crate) fn is_moving(&self) -> bool {
@@ -120,28 +133,16 @@ impl ColdState {
 
     /// Calls off a move, unless it cannot wait. Returns whether it has done so.
     pub(crate) fn stay(&mut self, cell: &CellState) -> bool {
-        let stays = self.departing.take_if(|departing| departing.how == Departure::Move).is_some();
+        let stays = self.departing.take_if(|departing| departing.how.is_patient()).is_some();
         if stays {
             cell.stay();
         }
         stays
     }
 
-    pub(crate) fn postpone(&mut self, cell: &CellState) {
-        match &self.departing {
-            // The request has marked the cell as leaving again.
-            None => cell.stay(),
-            Some(departing) if departing.has_results() || self.running_pipes() == 0 => {}
-            Some(_) => {
-                self.stay(cell);
-            }
-        }
-    }
-
     pub(crate) fn next_step(&mut self, cell: &CellState, mailbox: &mut dyn Waiting) -> Step {
-        let pipes = self.running_pipes();
         match &mut self.departing {
-            Some(departing) => departing.next(cell, pipes, mailbox),
+            Some(departing) => departing.next(cell, &mut self.pipes, mailbox),
             None => cell.take_held().map_or(Step::Again, Step::Handle),
         }
     }
@@ -152,9 +153,35 @@ impl ColdState {
     }
 
     pub(crate) fn running_pipes(&self) -> usize {
-        let count = self.pipes.as_ref().map_or(0, |pipes| Arc::strong_count(pipes) - 1);
-        // What a pipe has done before its end is visible from here on.
-        std::sync::atomic::fence(std::sync::atomic::Ordering::Acquire);
-        count
+        self.pipes.running()
     }
+}
+
+impl Pipes {
+    /// Whether the run has ever had a pipe, a port or a stream.
+    pub(crate) fn may_have_results(&self) -> bool {
+        self.current.is_some() || self.awaited.is_some()
+    }
+
+    pub(crate) fn running(&self) -> usize {
+        holders(self.current.as_ref()) + self.awaited()
+    }
+
+    pub(crate) fn awaited(&self) -> usize {
+        holders(self.awaited.as_ref())
+    }
+
+    /// Makes the pipes that run now the awaited ones, unless those of before are still running.
+    pub(crate) fn await_current(&mut self) {
+        if self.awaited() == 0 {
+            std::mem::swap(&mut self.current, &mut self.awaited);
+        }
+    }
+}
+
+fn holders(token: Option<&Arc<()>>) -> usize {
+    let count = token.map_or(0, |token| Arc::strong_count(token) - 1);
+    // What a pipe has done before its end is visible from here on.
+    std::sync::atomic::fence(std::sync::atomic::Ordering::Acquire);
+    count
 }

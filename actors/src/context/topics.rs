@@ -1,11 +1,13 @@
-//! What the topics of a node need to know about a subscriber. Internal: no promise of stability.
+//! What topics and keys need to know about an actor. Internal: no promise of stability.
 
 use std::any::Any;
+use std::sync::Arc;
 
 use crate::actor::Actor;
 use crate::cell::Control;
 use crate::context::Context;
 use crate::reference::ActorRef;
+use crate::spawner::Watch;
 
 impl<A: Actor> Context<A> {
     /// Returns [`Watch::subscriber`](crate::spawner::Watch::subscriber) of this actor's supervisor.
@@ -13,6 +15,13 @@ impl<A: Actor> Context<A> {
     #[must_use]
     pub fn subscriber(&self) -> Option<Box<dyn Any + Send>> {
         self.cell.supervision()?.watch.subscriber()
+    }
+
+    /// Returns what keeps the checkpoints of this run, unless it has taken its last one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn supervisor_watch(&self) -> Option<Arc<dyn Watch>> {
+        Some(self.cell.supervision().filter(|_| self.checkpoint.kept)?.watch)
     }
 }
 
@@ -22,5 +31,13 @@ impl<M: Send + 'static> ActorRef<M> {
     #[must_use]
     pub fn is_here(&self) -> bool {
         self.locate().is_ok_and(|cell| !cell.has_ended())
+    }
+
+    /// Whether a message that is sent now would be handled on this node. It takes no `self`, so that it hides no
+    /// method of an actor.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_staying(actor: &Self) -> bool {
+        actor.locate().is_ok_and(|cell| cell.is_staying())
     }
 }

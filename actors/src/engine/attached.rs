@@ -1,15 +1,15 @@
 //! Values of other modules that are attached to an engine, instead of process-wide statics.
 
 use std::any::{Any, TypeId};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use super::Engine;
 
 /// One value per type, so the number is bounded by the types of the program.
 #[derive(Default)]
-pub(super) struct Attached(Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>);
+pub(super) struct Attached(RwLock<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>);
 
 impl Engine {
     /// Returns the value of type `T` that belongs to this node, and creates it by default.
@@ -45,9 +45,12 @@ impl fmt::Debug for Commons {
 impl Attached {
     fn get<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
         let made = || Arc::new(T::default()) as Arc<dyn Any + Send + Sync>;
-        let mut values = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let value = values.entry(TypeId::of::<T>()).or_insert_with(made).clone();
-        drop(values);
+        let id = TypeId::of::<T>();
+        let known = self.0.read().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
+        let value = known.unwrap_or_else(|| {
+            let mut values = self.0.write().unwrap_or_else(PoisonError::into_inner);
+            values.entry(id).or_insert_with(made).clone()
+        });
         // Each value is stored under its own type.
         value.downcast().unwrap_or_default()
     }

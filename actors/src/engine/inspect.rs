@@ -112,6 +112,13 @@ impl Engine {
         self.core().actors.get(actor.into()).map(|cell| cell.inspect())
     }
 
+    /// Internal: no promise of stability.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn control(&self, actor: ActorId) -> Option<Arc<dyn Control>> {
+        self.core().actors.get(actor)
+    }
+
     /// Iterates over all actors of this node, including supervisors, ports and the actor of the
     /// node itself. The order is that of the ids, which for actors that were started here is the
     /// order of their starts. Actors that start or end during the iteration may be missing.

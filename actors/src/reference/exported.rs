@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::carrier::{Carrier, ExportedActor, Forwarded, InboundMessage};
-use crate::cell::{Cell, CellState, Control, Envelope};
+use crate::cell::{Cell, CellState, Control, Envelope, Signal};
 use crate::error::Why;
 use crate::messages::deadline::DEADLINE_MAX;
 use crate::reference::ActorRef;
@@ -138,6 +138,18 @@ impl<M: Send + 'static> ActorRef<M> {
         envelope.attach_span(&cell);
         let refused = cell.push_beyond(envelope, usize::MAX).err();
         refused.map(|(envelope, _)| envelope.into_message(&cell))
+    }
+
+    /// Calls `take` between two messages of the present run. If that returns one, the actor handles it at once, and
+    /// takes a checkpoint. This takes no `self`, so that it hides no method of an actor.
+    #[doc(hidden)]
+    pub fn remind_once(actor: &Self, take: impl FnOnce() -> Option<M> + Send + 'static) {
+        let Some(cell) = actor.cell() else { return };
+        cell.signal(Signal::Reminder(Box::new(|slot| {
+            if let Some(slot) = slot.downcast_mut::<Option<M>>() {
+                *slot = take();
+            }
+        })));
     }
 
     /// Closes an actor that is between two runs, and returns its waiting messages with their deadlines.

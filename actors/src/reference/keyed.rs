@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::carrier::{Address, Carrier};
 use crate::cell::Cell;
 use crate::engine::Engine;
+use crate::exit::Exit;
 use crate::id::ActorId;
 use crate::reference::{ActorRef, Route, Router};
 use crate::wire::Protocol;
@@ -36,6 +37,9 @@ impl<M: Protocol> ActorRef<M> {
     #[must_use]
     pub fn to_key(engine: &Engine, key: KeyAddress, (carrier, address): KeyRoute) -> Self {
         let target = Self::at(engine, carrier, address);
+        if let Route::Remote(remote) = &target.0 {
+            remote.note_absence();
+        }
         Self(Route::Routed(Arc::new(Box::new(KeyRouter { key, target, engine: engine.clone() }))))
     }
 }
@@ -67,6 +71,10 @@ impl<M: Send + 'static> Router<M> for KeyRouter<M> {
 
     fn key(&self) -> Option<&KeyAddress> {
         Some(&self.key)
+    }
+
+    fn end(&self, exit: Exit, kill: bool) {
+        self.target.end(exit, kill);
     }
 }
 

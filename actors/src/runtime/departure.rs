@@ -1,27 +1,37 @@
 //! How a run ends without losing work: when its actor moves, and when it is drained.
 //!
 //! Invariants:
-//! - **DP-1** A run that moves finishes its current message and its pipes, and takes a checkpoint. The
-//!   other messages keep waiting, in their order.
+//! - **DP-1** A run that moves goes on serving until its pipes have ended. It then pauses, so that the pipes which
+//!   it has started meanwhile can end too. If they have not, it begins again, and doubles the pause. At last it takes
+//!   a checkpoint. The other messages keep waiting, in their order.
 //! - **DP-2** A run whose checkpoint fails does not move, unless it has no more time.
 //! - **DP-3** A run that is drained handles the messages that waited when it was asked, and its pipes. Its
 //!   supervisor gets a checkpoint with their changes.
+//! - **DP-4** A run that moves first handles the waiting messages up to the last that cannot leave its node,
+//!   unless it has no more time.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use crate::cell::{CellState, Held};
+use crate::context::pipe::Pipes;
 use crate::exit::Exit;
+use crate::runtime::alarm::wake_by;
+use crate::runtime::clock::Moment;
+
+/// How long an actor that moves first lets its messages wait for its pipes. It is below the default deadline of a call.
+pub const MOVE_PAUSE: Duration = Duration::from_secs(3);
 
 /// How a run is asked to end. Internal: no promise of stability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Departure {
     /// It ends with [`Exit::Drained`], and the next run continues from its state (DP-1).
     Move,
-    /// The same, but it does not wait for its pipes, and ends even if its checkpoint fails.
+    /// The same, but it pauses only once, and then waits for a moment without pipes.
+    MoveAtLeisure,
+    /// The same as `Move`, but it does not wait for its pipes, and ends even if its checkpoint fails.
     MoveNow,
-    /// Calls off a move that waits for pipes, so that the run goes on with its messages.
-    Postpone,
     /// It ends with [`Exit::Shutdown`] (DP-3). Later messages wait for the next run, if one follows.
     Drain,
     /// The same, and no run follows, so later messages are refused.
@@ -37,6 +47,10 @@ pub(crate) struct Departing {
     /// the context `Sync`, which a message need not be.
     results: Mutex<VecDeque<Held>>,
     search: Search,
+    /// Until when it holds its messages, on the clock of the engine.
+    pause_ends_ms: Option<u32>,
+    /// The number of pauses that were too short.
+    pauses: u32,
 }
 
 /// Results that were delivered before the departure began are somewhere in the mailbox. It is searched at
@@ -55,6 +69,8 @@ pub(crate) enum Step {
     Again,
     /// The end of a pipe wakes the run.
     Wait,
+    /// Go on as a run that does not depart.
+    Serve,
     End(Exit),
 }
 
@@ -62,17 +78,37 @@ pub(crate) enum Step {
 pub(crate) trait Waiting {
     fn len(&self) -> usize;
     fn pop(&mut self) -> Option<Held>;
+    fn stays_on_its_node(&self, message: &Held) -> bool;
+}
+
+impl Departure {
+    pub(crate) fn is_move(self) -> bool {
+        matches!(self, Self::Move | Self::MoveAtLeisure | Self::MoveNow)
+    }
+
+    /// Whether it is a move that can wait, or be called off.
+    pub(crate) fn is_patient(self) -> bool {
+        matches!(self, Self::Move | Self::MoveAtLeisure)
+    }
 }
 
 impl Departing {
-    /// `has_results` says whether the run has ever had a pipe, a port or a stream.
-    pub(crate) fn new(how: Departure, waiting: usize, has_results: bool) -> Self {
-        let owed = match how {
-            Departure::Move | Departure::MoveNow | Departure::Postpone => 0,
-            Departure::Drain | Departure::DrainForGood => waiting,
-        };
-        let search = if has_results { Search::First } else { Search::Done };
-        Self { how, owed, results: Mutex::default(), search }
+    pub(crate) fn new(how: Departure, waiting: usize, pipes: &Pipes) -> Self {
+        let owed = if how.is_move() { 0 } else { waiting };
+        let must_search = how.is_patient() || pipes.may_have_results();
+        let search = if must_search { Search::First } else { Search::Done };
+        Self { how, owed, results: Mutex::default(), search, pause_ends_ms: None, pauses: 0 }
+    }
+
+    /// Makes a move more urgent.
+    pub(crate) fn hurry(&mut self, how: Departure) {
+        match how {
+            Departure::MoveNow => (self.how, self.owed) = (how, 0),
+            Departure::Move if self.how == Departure::MoveAtLeisure => {
+                (self.how, self.pauses) = (how, 0)
+            }
+            _ => {}
+        }
     }
 
     pub(crate) fn drain_instead(&mut self, waiting: usize) {
@@ -86,21 +122,18 @@ impl Departing {
         }
     }
 
-    pub(crate) fn has_results(&self) -> bool {
-        !self.results.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
-    }
-
     pub(crate) fn is_move(&self) -> bool {
-        matches!(self.how, Departure::Move | Departure::MoveNow)
+        self.how.is_move()
     }
 
-    /// `pipes` is the number of pipes that have not ended.
     pub(crate) fn next(
         &mut self,
         cell: &CellState,
-        pipes: usize,
+        pipes: &mut Pipes,
         mailbox: &mut dyn Waiting,
     ) -> Step {
+        let serves = self.how.is_patient() && pipes.awaited() > 0;
+        cell.set_leaving(!serves);
         if self.owed > 0 {
             self.owed -= 1;
             match cell.take_held().or_else(|| mailbox.pop()) {
@@ -111,9 +144,13 @@ impl Departing {
         if let Some(result) = self.results().pop_front() {
             return Step::Handle(result);
         }
-        let waits = pipes > 0 && self.how != Departure::MoveNow;
+        if serves {
+            return cell.take_held().map_or(Step::Serve, Step::Handle);
+        }
+        let waits = pipes.running() > 0 && self.how != Departure::MoveNow;
         match self.search {
             Search::First => self.search(cell, mailbox, Search::Last),
+            _ if waits && self.how.is_patient() => self.pause(cell, pipes),
             _ if waits => Step::Wait,
             Search::Last => self.search(cell, mailbox, Search::Done),
             // The last pipe has signalled its result just before it ended.
@@ -123,17 +160,37 @@ impl Departing {
         }
     }
 
+    /// Lets the messages wait for the pipes, until it is time to serve them again (DP-1).
+    fn pause(&mut self, cell: &CellState, pipes: &mut Pipes) -> Step {
+        let (engine, now) = (cell.engine(), Moment::now());
+        let length = MOVE_PAUSE * 2_u32.pow(self.pauses.min(10));
+        let rest =
+            engine.until(*self.pause_ends_ms.get_or_insert_with(|| engine.expiry_ms(now + length)));
+        if !rest.is_zero() && (self.pauses == 0 || self.how == Departure::Move) {
+            wake_by(now + rest);
+            return Step::Wait;
+        }
+        pipes.await_current();
+        (self.pause_ends_ms, self.search) = (None, Search::First);
+        self.pauses = self.pauses.saturating_add(1);
+        Step::Again
+    }
+
     fn results(&mut self) -> &mut VecDeque<Held> {
         self.results.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn search(&mut self, cell: &CellState, mailbox: &mut dyn Waiting, next: Search) -> Step {
-        let waiting = mailbox.len();
-        for message in std::iter::from_fn(|| mailbox.pop()).take(waiting) {
+        for _ in 0..mailbox.len() {
+            let Some(message) = mailbox.pop() else { break };
             if message.metadata.is_result() {
                 self.results().push_back(message);
-            } else {
-                cell.hold(message);
+                continue;
+            }
+            let must_stay = !message.metadata.is_tick() && mailbox.stays_on_its_node(&message);
+            cell.hold(message);
+            if must_stay && self.how.is_patient() {
+                self.owed = cell.held_count();
             }
         }
         self.search = next;

@@ -17,7 +17,7 @@ use crate::actor::Actor;
 use crate::carrier::BoxFuture;
 use crate::cell::{Cell, CellState, Control, Envelope, Held, Metadata, Signal};
 use crate::context::checkpoint::{
-    after_message, checkpoint_if_changed, checkpoint_if_due, take_last_checkpoint,
+    after_message, checkpoint_if_changed, checkpoint_if_due, present_state, take_last_checkpoint,
 };
 use crate::context::{ColdState, Context};
 use crate::error::Why;
@@ -29,6 +29,9 @@ use crate::runtime::run::{Running, stop_run};
 
 /// The number of messages that an actor handles before it yields.
 pub const MESSAGES_PER_TURN: u32 = 128;
+
+/// A message to handle, a reason to look for one, or the end of the run.
+type Next<M> = Result<Option<M>, Box<Exit>>;
 
 /// Handles messages until the run ends, and then stops the actor.
 #[expect(clippy::manual_async_fn, reason = "an `async fn` would store its argument twice")]
@@ -105,7 +108,7 @@ fn poll_idle<A: Actor>(
     consumer: &mut Consumer<'_, Envelope<A::Msg>>,
     turn: &mut u32,
     cx: &TaskContext<'_>,
-) -> Poll<Result<Option<A::Msg>, Box<Exit>>> {
+) -> Poll<Next<A::Msg>> {
     loop {
         if let Some(exit) = ctx.take_stop() {
             return Poll::Ready(Err(exit));
@@ -132,17 +135,22 @@ fn poll_idle<A: Actor>(
                     continue;
                 }
                 Signal::Stop(exit) => return Poll::Ready(Err(Box::new(exit))),
+                Signal::ShowState(report) => {
+                    report(present_state(actor.as_ref(), ctx));
+                    continue;
+                }
                 signal => match handle_signal(ctx, signal) {
                     Some(message) => return Poll::Ready(Ok(Some(message))),
                     None => continue,
                 },
             }
         }
-        if cell.is_leaving_or_holding() {
+        if cell.is_leaving_or_holding() || ctx.cold_ref().is_some_and(ColdState::is_departing) {
             *turn += 1;
             match depart(actor.as_ref(), ctx, consumer) {
-                Poll::Ready(Ok(None)) => continue,
-                next => return next,
+                Some(Poll::Ready(Ok(None))) => continue,
+                Some(next) => return next,
+                None => {}
             }
         }
         match consumer.rest() {
@@ -157,18 +165,20 @@ fn poll_idle<A: Actor>(
 }
 
 /// Takes the next step of a departure, or a message that an earlier one has held. The result is as for
-/// `poll_idle`.
+/// `poll_idle`, or `None` to wait for a message as usual.
 #[cold]
 fn depart<A: Actor>(
     actor: Option<&A>,
     ctx: &mut Context<A>,
     consumer: &mut Consumer<'_, Envelope<A::Msg>>,
-) -> Poll<Result<Option<A::Msg>, Box<Exit>>> {
+) -> Option<Poll<Next<A::Msg>>> {
     let cell = ctx.cell.clone();
-    Poll::Ready(match ctx.cold().next_step(&cell, &mut (&*cell, consumer)) {
+    let mut mailbox = Mailbox { cell: &cell, consumer, stays_on_its_node: A::stays_on_its_node };
+    Some(Poll::Ready(match ctx.cold().next_step(&cell, &mut mailbox) {
         Step::Handle(held) => Ok(held.typed().and_then(|envelope| admit(ctx, envelope))),
         Step::Again => Ok(None),
-        Step::Wait => return Poll::Pending,
+        Step::Wait => return Some(Poll::Pending),
+        Step::Serve => return None,
         Step::End(Exit::Drained) if actor.is_some_and(|it| !take_last_checkpoint(it, ctx)) => {
             Ok(None)
         }
@@ -178,17 +188,27 @@ fn depart<A: Actor>(
             }
             Err(Box::new(exit))
         }
-    })
+    }))
 }
 
-impl<M: Send + 'static> Waiting for (&Cell<M>, &mut Consumer<'_, Envelope<M>>) {
+struct Mailbox<'a, 'q, M> {
+    cell: &'a Cell<M>,
+    consumer: &'a mut Consumer<'q, Envelope<M>>,
+    stays_on_its_node: fn(&M) -> bool,
+}
+
+impl<M: Send + 'static> Waiting for Mailbox<'_, '_, M> {
     fn len(&self) -> usize {
-        self.0.queue().len()
+        self.cell.queue().len()
+    }
+
+    fn stays_on_its_node(&self, held: &Held) -> bool {
+        held.message.downcast_ref().is_some_and(self.stays_on_its_node)
     }
 
     fn pop(&mut self) -> Option<Held> {
         loop {
-            match self.1.pop() {
+            match self.consumer.pop() {
                 Pop::Value(envelope) => return Some(Held::of(envelope)),
                 Pop::Busy => std::thread::yield_now(),
                 Pop::Empty => return None,
@@ -204,9 +224,9 @@ fn handle_signal<A: Actor>(ctx: &mut Context<A>, signal: Signal) -> Option<A::Ms
     ctx.deadline_ms = 0;
     let is_receipt = matches!(signal, Signal::Stored(_));
     match signal {
-        Signal::Depart(Departure::Postpone) => {
-            let cell = ctx.cell.clone();
-            ctx.cold().postpone(&cell);
+        Signal::Reminder(make) => {
+            make(&mut message);
+            ctx.checkpoint.wanted |= message.is_some();
         }
         Signal::Depart(how) => {
             let waiting = ctx.cell.backlog();
@@ -230,7 +250,7 @@ fn make_message(signal: Signal, cold: Option<&mut ColdState>, message: &mut dyn 
             }
         }
         // A start never arrives during a run, and the callers handle the others.
-        Signal::Stop(_) | Signal::Depart(_) | Signal::Probe(_) | Signal::Start(_) => {}
+        _ => {}
     }
 }
 

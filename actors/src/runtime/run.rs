@@ -114,7 +114,9 @@ pub(super) async fn stop_run<A: Actor>(running: &mut Running<A>, exit: Box<Exit>
         return running.ctx.cell.kill_exit();
     }
     // Boxed, or the task of every actor would have room for more copies of its state.
-    if let Some(stopping) = running.actor.take().map(|actor| Box::pin(actor.stop(&exit))) {
+    let Running { actor, ctx } = running;
+    ctx.checkpoint.kept = false;
+    if let Some(stopping) = actor.take().map(|it| Box::pin(it.stop_with_context(&exit, ctx))) {
         stopping.await;
     }
     exit

@@ -18,7 +18,7 @@ use crate::runtime::launch::launch;
 use crate::runtime::run::Start;
 use crate::settings::{Restart, Run, Settings};
 use crate::spec::{Again, Once, Spec};
-use crate::wire::stored::decode_args;
+use crate::wire::arguments::decode_args;
 use crate::wire::{Analysis, Outgoing, Protocol, Schema};
 
 /// The seed of a spec. Its arguments are cloned for each run, or used once.
@@ -146,8 +146,20 @@ pub struct Hosted {
     analyse: fn(&Engine) -> Analyses,
 }
 
-/// The analyses of the messages, the arguments and the saved state of a kind.
-type Analyses = (Arc<Analysis>, Arc<Analysis>, Option<Arc<Analysis>>);
+/// The analyses of the types of a kind. Internal: no promise of stability.
+#[derive(Debug)]
+pub struct Analyses {
+    /// Its messages, with their answers.
+    pub messages: Arc<Analysis>,
+    /// Whether those stand for methods.
+    pub has_methods: bool,
+    /// Its arguments.
+    pub arguments: Arc<Analysis>,
+    /// The arguments as a struct, if they have names.
+    pub named_arguments: Option<Arc<Analysis>>,
+    /// Its saved state, if it has one.
+    pub state: Option<Arc<Analysis>>,
+}
 
 type Decode =
     dyn Fn(&Arc<dyn Carrier>, NodeId, &[u8]) -> Result<Arc<dyn Seed>, String> + Send + Sync;
@@ -167,18 +179,18 @@ impl Hosted {
         complete: impl Fn(A::Args) -> A::Args + Send + Sync + 'static,
     ) -> Self {
         let decode = move |carrier: &_, from, bytes: &_| {
-            let args = decode_args(carrier, from, bytes);
+            let args = decode_args::<A>(carrier, from, bytes);
             let args = complete(args.map_err(|why| unreadable_args(name, &why))?);
             // `anywhere` makes the actor reachable from other nodes.
             Ok(seed_of::<A, Once>(A::spec(args).temporary().anywhere(), None).0)
         };
         let protocol = A::Msg::NAME;
-        let analyse = |engine: &Engine| {
-            (
-                Schema::of::<A::Msg>().analysis(engine),
-                Analysis::of::<A::Args>(engine),
-                Analysis::of_state::<A>(engine),
-            )
+        let analyse = |engine: &Engine| Analyses {
+            messages: Schema::of::<A::Msg>().analysis(engine),
+            has_methods: A::Msg::HAS_METHODS,
+            arguments: Analysis::of::<A::Args>(engine),
+            named_arguments: A::NAMED_ARGUMENTS.map(|named| (named.analyse)(engine)),
+            state: Analysis::of_state::<A>(engine),
         };
         Self { kind: name, protocol, decode: Arc::new(decode), analyse }
     }

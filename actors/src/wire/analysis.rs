@@ -4,19 +4,21 @@
 //! which shows where serde does not do the same in both directions. One such case is a variant behind one
 //! with `#[serde(skip)]`: it is counted when the enum is written, and not when it is read.
 
-use std::any::TypeId;
+use std::any::{TypeId, type_name};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use scoped_tls::scoped_thread_local;
 
-use super::decoding::{Place, Reading, decode_into};
+use super::aliases::Aliases;
+use super::decoding::{Place, Reading, Slot, decode_into};
 use super::encoding::{Mode, encode_erased};
 use super::erased::{Decode, Encode, Error, Source};
 use super::offline::Offline;
 use super::shape::{Shape, fnv};
 use super::trace::{INSTEAD, trace};
+use super::trial::Trial;
 use super::{Outgoing, Payloads, Wire};
 use crate::actor::{Actor, NoState};
 use crate::carrier::Carrier;
@@ -40,6 +42,7 @@ pub struct Analysis {
     /// The same for the answers, by the variant of the message and the place of the reply in it.
     answers: Answers,
     sampler: Sampler,
+    aliases: OnceLock<Aliases>,
 }
 
 type Answers = BTreeMap<String, (Sampler, Vec<Vec<u8>>)>;
@@ -94,6 +97,14 @@ impl Analysis {
         self.answers.iter().flat_map(of_reply).collect()
     }
 
+    /// Returns the other names that the type takes for its variants and fields.
+    #[must_use]
+    pub fn aliases(&self, engine: &Engine) -> &Aliases {
+        let shape = || self.shape.clone();
+        let find = || Aliases::find(&Trial::new(engine, self.sampler, &shape), &self.samples);
+        self.aliases.get_or_init(find)
+    }
+
     /// Like [`try_reading`](Self::try_reading), for an answer. One to an unknown reply is never asked for.
     ///
     /// # Errors
@@ -104,9 +115,9 @@ impl Analysis {
         reply: &str,
         named: &[u8],
     ) -> Result<(), String> {
-        self.answers.get(reply).map_or(Ok(()), |(sampler, _)| {
-            self.try_as(&Offline::beside(engine), *sampler, named).map(drop)
-        })
+        self.answers
+            .get(reply)
+            .map_or(Ok(()), |(sampler, _)| self.try_as(engine, *sampler, named).map(drop))
     }
 
     /// Reads a value with names as one of this type, without any effect on `engine`. Returns the places of
@@ -115,21 +126,16 @@ impl Analysis {
     /// # Errors
     /// Returns why the value is refused.
     pub fn try_reading(&self, engine: &Engine, named: &[u8]) -> Result<Vec<String>, String> {
-        self.try_as(&Offline::beside(engine), self.sampler, named)
+        self.try_as(engine, self.sampler, named)
     }
 
     fn try_as(
         &self,
-        carrier: &Arc<dyn Carrier>,
+        engine: &Engine,
         sampler: Sampler,
         named: &[u8],
     ) -> Result<Vec<String>, String> {
-        super::decoding::try_reading(
-            carrier,
-            named,
-            &mut Sampled(sampler, &mut |_| ()),
-            &self.shape,
-        )
+        Trial::new(engine, sampler, &|| self.shape.clone()).read(named)
     }
 
     /// Leaves out what the type itself refuses, since a date or an id may not take every number.
@@ -139,10 +145,9 @@ impl Analysis {
         sampler: Sampler,
         samples: &[Vec<u8>],
     ) -> Vec<Vec<u8>> {
-        let carrier = Offline::beside(engine);
         let extremes = samples.iter().flat_map(|sample| super::named::extremes(sample));
         let mut all = Vec::from_iter(samples.iter().cloned().chain(extremes));
-        all.retain(|value| self.try_as(&carrier, sampler, value).is_ok());
+        all.retain(|value| self.try_as(engine, sampler, value).is_ok());
         all.dedup();
         all
     }
@@ -181,7 +186,7 @@ impl Analysis {
         let Findings { needs_names, doubt, samples, answers, .. } = findings.into_inner();
         let is_exact = shape.is_complete() && !needs_names && doubt.is_none();
         let fingerprint = is_exact.then(|| fnv(0, &shape.encode()));
-        Self { shape, fingerprint, doubt, samples, answers, sampler }
+        Self { shape, fingerprint, doubt, samples, answers, sampler, aliases: OnceLock::new() }
     }
 }
 
@@ -193,6 +198,15 @@ pub(crate) fn sample<T: Wire>(
     value.decode_from(source)?;
     value.iter().for_each(|value| show(&value));
     Ok(())
+}
+
+/// Returns the sampler of the [saved state](Actor::saved_state) of `A`, if `S` is that type.
+pub(crate) fn sampler_of_state<A: Actor, S>() -> Option<Sampler> {
+    fn of_type<Saved: Wire>(_: Option<&Saved>, name: &str) -> Option<Sampler> {
+        (type_name::<Saved>() == name).then_some(sample::<Saved>)
+    }
+    // A `TypeId` would need a bound that `Context::restored` does not have.
+    of_type(None::<&A>.and_then(A::saved_state), type_name::<S>())
 }
 
 /// Examines the made-up answer to a reply, if its message is being analysed.
@@ -248,7 +262,7 @@ fn read_back(
     let mut show = |value: &dyn Encode| {
         again = encode_erased(carrier, value, Mode::NAMED).map(|it| it.head).unwrap_or_default();
     };
-    let place = Place::Cold("it", &mut Sampled(sampler, &mut show));
+    let place = Place { slot: Slot::Cold("it", &mut Sampled(sampler, &mut show)), sampler: None };
     let read = Reading::Positional
         .apply(|| decode_into(place, None, carrier, carrier.node(), &written.head, payloads));
     Some(read.map(|()| again))
@@ -263,7 +277,7 @@ fn doubt(named: &[u8]) -> String {
 }
 
 /// Lets a sampler take the place of a value that is decoded.
-struct Sampled<'a>(Sampler, &'a mut dyn FnMut(&dyn Encode));
+pub(super) struct Sampled<'a>(pub(super) Sampler, pub(super) &'a mut dyn FnMut(&dyn Encode));
 
 impl Decode for Sampled<'_> {
     fn decode_from(&mut self, source: &mut dyn Source<'_>) -> Result<(), Error> {

@@ -9,10 +9,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use scoped_tls::scoped_thread_local;
 use serde::de::DeserializeOwned;
 
+use super::aliases::Aliases;
+use super::analysis::{Sampler, sample};
 use super::erased::Decode;
+use super::named::{self, Target};
 use super::offline::Offline;
 use super::trace::{described, trace};
-use super::{CARRIER, CallId, OUTSIDE, Payloads, Protocol, Shape, discarding, named, positional};
+use super::trial::Trial;
+use super::{CARRIER, CallId, OUTSIDE, Payloads, Protocol, Shape, Wire, discarding, positional};
 use crate::carrier::{Carrier, InboundMessage};
 use crate::error::{CallError, Why};
 use crate::id::{ActorId, NodeId};
@@ -60,7 +64,13 @@ struct DecodeState {
 }
 
 /// The place for a value, with its type erased. All else about decoding is the same for all types.
-pub(crate) enum Place<'a> {
+pub(crate) struct Place<'a> {
+    pub(crate) slot: Slot<'a>,
+    /// Lets a value be written again, to see whether its type has lost something.
+    pub(crate) sampler: Option<Sampler>,
+}
+
+pub(crate) enum Slot<'a> {
     Hot(&'a mut dyn DecodeHot),
     /// With the name of its type.
     Cold(&'static str, &'a mut dyn Decode),
@@ -110,7 +120,8 @@ pub fn decode<T: DeserializeOwned>(
     payloads: Payloads,
 ) -> Result<T, String> {
     let mut value = None;
-    let error = decode_into(Place::Hot(&mut value), None, carrier, from, head, payloads).err();
+    let place = Place { slot: Slot::Hot(&mut value), sampler: None };
+    let error = decode_into(place, None, carrier, from, head, payloads).err();
     value.ok_or_else(|| error.unwrap_or_default())
 }
 
@@ -126,8 +137,23 @@ pub fn decode_cold<T: DeserializeOwned>(
     payloads: Payloads,
 ) -> Result<T, String> {
     let mut value = None;
-    let error = decode_into(Place::cold(&mut value), None, carrier, from, head, payloads).err();
+    let place = Place { slot: Slot::cold(&mut value), sampler: None };
+    let error = decode_into(place, None, carrier, from, head, payloads).err();
     value.ok_or_else(|| error.unwrap_or_default())
+}
+
+/// Like [`decode_cold`], for a message that has waited on another node, which may have another version of `M`.
+///
+/// # Errors
+/// As for [`decode`].
+#[doc(hidden)]
+pub fn decode_passed_on<M: Protocol>(
+    carrier: &Arc<dyn Carrier>,
+    InboundMessage { from, head, payloads, .. }: InboundMessage<'_>,
+) -> Result<M, Why> {
+    let mut message = None;
+    let error = decode_into(Place::cold(&mut message), None, carrier, from, head, payloads).err();
+    message.ok_or_else(|| undecodable(M::NAME, error.unwrap_or_default()))
 }
 
 /// Returns the node that sent the message being decoded; `None` outside decoding. This is the
@@ -197,21 +223,15 @@ pub(super) fn in_stored_context<R>(carrier: &Arc<dyn Carrier>, decode: impl FnOn
     CARRIER.set(carrier, || DECODING.set(&state, decode))
 }
 
-/// Reads a value by its names, and returns the places of the fields that its type leaves out.
-pub(super) fn try_reading(
+/// Runs `decode` with a context in which each payload is empty.
+pub(super) fn in_trial_context<R>(
     carrier: &Arc<dyn Carrier>,
-    bytes: &[u8],
-    value: &mut dyn Decode,
-    shape: &Shape,
-) -> Result<Vec<String>, String> {
+    is_stored: bool,
+    decode: impl FnOnce() -> R,
+) -> R {
     let payloads = Payloads::from_elem(bytes::Bytes::new(), super::PAYLOADS_PER_MESSAGE_MAX);
-    let state = RefCell::new(DecodeState::new(carrier.node(), None, payloads));
-    let read = || {
-        CARRIER
-            .set(carrier, || DECODING.set(&state, || named::read(bytes, value, &|| shape.clone())))
-    };
-    catch_unwind(AssertUnwindSafe(read))
-        .unwrap_or_else(|_| Err("its type panicked during decoding".into()))
+    let state = DecodeState { is_stored, ..DecodeState::new(carrier.node(), None, payloads) };
+    CARRIER.set(carrier, || DECODING.set(&RefCell::new(state), decode))
 }
 
 impl DecodeState {
@@ -232,12 +252,17 @@ impl DecodeState {
 impl<'a> Place<'a> {
     #[inline(always)]
     pub(crate) fn of<M: Protocol>(message: &'a mut Option<M>) -> Self {
-        if M::IS_COLD { Self::cold(message) } else { Self::Hot(message) }
+        if M::IS_COLD { Self::cold(message) } else { Self::hot(message) }
     }
 
     #[inline(always)]
-    pub(crate) fn cold<T: DeserializeOwned>(value: &'a mut Option<T>) -> Self {
-        Self::Cold(type_name::<T>(), value)
+    pub(crate) fn hot<T: Wire>(value: &'a mut Option<T>) -> Self {
+        Self { slot: Slot::Hot(value), sampler: Some(sample::<T>) }
+    }
+
+    #[inline(always)]
+    pub(crate) fn cold<T: Wire>(value: &'a mut Option<T>) -> Self {
+        Self { slot: Slot::cold(value), sampler: Some(sample::<T>) }
     }
 
     #[inline(always)]
@@ -261,7 +286,7 @@ impl<'a> Place<'a> {
         head: &[u8],
     ) -> Result<(), String> {
         match reading {
-            Reading::Positional => interchange::fill(head, self.erased()),
+            Reading::Positional => interchange::fill(head, self.slot.erased()),
             Reading::SameType => match named::to_positional(head) {
                 Ok(positional) => self.read_positional(&positional),
                 Err(_) => self.read_named(carrier, head),
@@ -272,15 +297,15 @@ impl<'a> Place<'a> {
 
     #[inline(always)]
     pub(super) fn read_positional(self, head: &[u8]) -> Result<(), String> {
-        match self {
-            Self::Hot(value) => value.read_postcard(head),
-            Self::Cold(name, value) => positional::read(name, head, value),
+        match self.slot {
+            Slot::Hot(value) => value.read_postcard(head),
+            Slot::Cold(name, value) => positional::read(name, head, value),
         }
     }
 
     pub(super) fn read_named(self, carrier: &Arc<dyn Carrier>, head: &[u8]) -> Result<(), String> {
         DECODING.with(|state| state.borrow_mut().is_named = true);
-        let value = self.erased();
+        let (value, sampler) = (self.slot.erased(), self.sampler);
         let make = value.maker();
         let shape = || {
             let (engine, key) = (carrier.engine(), make as usize);
@@ -290,7 +315,23 @@ impl<'a> Place<'a> {
             let shape = known.unwrap_or_else(|| trace(&Offline::beside(&engine), &make));
             shapes().entry(key).or_insert(shape).clone()
         };
-        named::read(head, value, &shape).map(drop)
+        Aliases::with_current(|aliases| {
+            let rewrite = |named: &[u8]| {
+                let mut trial = Trial::new(&carrier.engine(), sampler?, &shape);
+                trial.aliases = aliases;
+                trial.is_stored = DECODING.with(|state| state.borrow().is_stored);
+                trial.rewrite(named)
+            };
+            let target = Target { shape: &shape, rewrite: Some(&rewrite), aliases };
+            named::read(head, value, target).map(drop)
+        })
+    }
+}
+
+impl<'a> Slot<'a> {
+    #[inline(always)]
+    pub(crate) fn cold<T: DeserializeOwned>(value: &'a mut Option<T>) -> Self {
+        Self::Cold(type_name::<T>(), value)
     }
 
     fn erased(self) -> &'a mut dyn Decode {

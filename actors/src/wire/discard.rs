@@ -23,6 +23,12 @@ pub fn discarding<R>(why: fn() -> Why, body: impl FnOnce() -> R) -> R {
     discarding_by(None, why, body)
 }
 
+/// Like [`discarding`], for a reason that is only known at run time.
+pub fn discarding_for<R>(why: &Why, body: impl FnOnce() -> R) -> R {
+    scoped_tls::scoped_thread_local!(static REASON: Why);
+    REASON.set(why, || discarding(|| REASON.with(Why::clone), body))
+}
+
 /// Like [`discarding`], for messages to the actor `by`.
 #[inline(always)]
 pub(crate) fn discarding_by<R>(

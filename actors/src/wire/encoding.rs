@@ -39,14 +39,18 @@ pub(crate) struct Mode {
     pub(crate) is_named: bool,
     /// The message was not handled on this node, but only forwarded.
     pub(crate) is_forwarded: bool,
-    /// The value is a checkpoint.
+    /// The value is kept for later readers.
     pub(crate) is_stored: bool,
+    /// It is the state of an actor, whose replies are of no use to another run.
+    pub(crate) is_checkpoint: bool,
 }
 
 impl Mode {
     pub(crate) const POSITIONAL: Self =
-        Self { is_named: false, is_forwarded: false, is_stored: false };
+        Self { is_named: false, is_forwarded: false, is_stored: false, is_checkpoint: false };
     pub(crate) const NAMED: Self = Self { is_named: true, ..Self::POSITIONAL };
+    pub(crate) const STORED: Self = Self { is_stored: true, ..Self::NAMED };
+    pub(crate) const CHECKPOINT: Self = Self { is_checkpoint: true, ..Self::STORED };
 
     #[inline]
     pub(crate) fn with_names(is_named: bool) -> Self {
@@ -170,12 +174,13 @@ pub(super) fn encode_erased(
     encode_as(mode, None, carrier, Value::Cold("it", value))
 }
 
-/// Runs `encode` with the context of a checkpoint, and also returns what that context has refused.
+/// Runs `encode` with the context of a stored value, and also returns what that context has refused.
 pub(super) fn in_storing_context<R>(
     carrier: &Arc<dyn Carrier>,
+    mode: Mode,
     encode: impl FnOnce() -> R,
 ) -> (R, Option<Why>) {
-    let state = EncodeState::new(Mode { is_stored: true, ..Mode::NAMED });
+    let state = EncodeState::new(mode);
     let result = CARRIER.set(carrier, || ENCODING.set(&state, encode));
     (result, state.into_inner().refusal)
 }

@@ -9,18 +9,23 @@
 //! - **NM-2** The bytes say all that postcard would, so they can be converted without their type.
 
 mod digest;
+mod edits;
+mod losses;
 mod reader;
 mod renames;
 mod samples;
 #[cfg(test)]
 mod tests;
+mod tree;
 mod writer;
 
 use serde::Serialize;
 
 pub(super) use self::digest::digests;
-pub(super) use self::reader::read;
+pub(super) use self::edits::{renamed, struct_to_tuple, tuple_to_struct};
+pub(super) use self::reader::{Label, Target, labels, read};
 pub(super) use self::samples::{extremes, places_of_replies};
+pub(super) use self::tree::Tree;
 pub(super) use self::writer::write;
 use super::encoding::Append;
 use super::erased::{Error, Token};
@@ -31,6 +36,9 @@ const VALUES: [&str; 17] = [
     "unit", "bool", "u8", "u16", "u32", "u64", "u128", "i8", "i16", "i32", "i64", "i128", "f32",
     "f64", "char", "text", "bytes",
 ];
+
+/// The maximum number of values within each other, which bounds the stack of the type's code.
+const DEPTH_MAX: usize = 512;
 
 const NONE: u8 = 32;
 const SOME: u8 = 33;
@@ -115,6 +123,12 @@ pub fn struct_before(
         append(&mut bytes, (u32::from(number), ""));
     }
     Ok(bytes)
+}
+
+/// Returns the name of the variant that a value is, if it is one.
+#[must_use]
+pub fn outermost_variant(mut named: &[u8]) -> Option<&str> {
+    if let Ok(Item::Variant(_, name)) = Item::take(&mut named) { Some(name) } else { None }
 }
 
 /// Names the variants in a value for an error, such as " with `Pay.Card`"; empty if it has none.

@@ -1,15 +1,15 @@
 //! The carrier for values that are encoded without being sent: samples of types, and the checkpoints of a
 //! node without a cluster.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use super::{CallId, Outgoing};
-use crate::carrier::{Address, Answer, BoxFuture, Carrier, Monitor};
+use crate::carrier::{Address, Answer, BoxFuture, Carrier, KeyResolver, Monitor};
 use crate::engine::Engine;
 use crate::error::{CallError, Why};
 use crate::exit::{Down, Exit};
-use crate::id::{NodeId, PeerKey};
+use crate::id::{ActorId, Epoch, NodeId, PeerKey};
 
 /// Reaches no other node, so every actor that is not on its engine has ended.
 pub(super) struct Offline(Engine);
@@ -23,7 +23,18 @@ impl Offline {
 
     /// Returns a carrier with an empty engine, so that made-up values have no effect on `engine`.
     pub(super) fn beside(engine: &Engine) -> Arc<dyn Carrier> {
-        Self::of(&Engine::new(0, engine.runtime().clone()))
+        let (runtime, of_keys) = (engine.runtime().clone(), OnceLock::new());
+        let empty = Engine::new(0, runtime.clone());
+        // The keys need an engine of their own, or this one would keep itself alive.
+        empty.attached::<KeyResolver>().0.get_or_init(|| {
+            Box::new(move |_| {
+                let carrier = of_keys.get_or_init(|| Self::of(&Engine::new(0, runtime.clone())));
+                let actor = ActorId { origin: 0, number: 0 };
+                let address = Address { actor, epoch: Epoch(1), node: NOWHERE, home: NOWHERE };
+                Some((carrier.clone(), address))
+            })
+        });
+        Self::of(&empty)
     }
 }
 

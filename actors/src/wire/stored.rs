@@ -7,21 +7,36 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
+use serde::Serialize;
 
-use super::decoding::{Place, Reading, decode_into, in_stored_context};
-use super::encoding::{Mode, encode_erased, in_storing_context};
+pub use super::arguments::without_argument_names;
+use super::decoding::{Place, in_stored_context};
+use super::encoding::{Mode, in_storing_context};
 use super::erased::Encode;
 use super::offline::Offline;
-use super::{Analysis, Outgoing, Payloads, Wire, named};
+use super::{Wire, named};
 use crate::carrier::Carrier;
 use crate::engine::Engine;
-use crate::error::Why;
 use crate::exit::Fault;
-use crate::id::NodeId;
 
-/// Postcard writes no number or length that begins like this. The last byte is the version.
-const MAGIC: &[u8; 27] =
-    b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xffmobula\x01";
+/// Postcard writes no number or length that begins like this.
+const MAGIC: &[u8; 26] =
+    b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xffmobula";
+
+/// What precedes a stored value with names.
+#[derive(Clone, Copy)]
+pub(super) struct Header {
+    pub(super) version: Version,
+    /// That of the writer's type, or 0.
+    pub(super) fingerprint: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Version {
+    Value = 1,
+    /// A tuple of arguments, written as a struct.
+    Arguments = 2,
+}
 
 /// The carrier through which the references in the checkpoints of a node's actors are resolved. A node in
 /// a cluster attaches one to its engine.
@@ -31,7 +46,13 @@ pub struct NodeCarrier(pub OnceLock<Weak<dyn Carrier>>);
 /// Returns the value with names in stored bytes; `None` if they are by position.
 #[must_use]
 pub fn names(stored: &[u8]) -> Option<&[u8]> {
-    split(stored).map(|(_, named)| named)
+    Header::split(stored).map(|(_, named)| named)
+}
+
+/// Returns a stored value in a form that can be printed without its type; `None` if it has no names.
+#[must_use]
+pub fn readable(stored: &[u8]) -> Option<impl Serialize> {
+    named::Tree::parse(names(stored)?).ok()
 }
 
 /// Returns stored arguments as releases up to 0.3.0 have written them.
@@ -72,7 +93,8 @@ fn write_erased(
     value: &dyn Encode,
     mut bytes: Vec<u8>,
 ) -> Result<Vec<u8>, String> {
-    let (written, _) = in_storing_context(&carrier(engine), || named::write(value, &mut bytes));
+    let write = || named::write(value, &mut bytes);
+    let (written, _) = in_storing_context(&carrier(engine), Mode::STORED, write);
     written.map(|()| bytes)
 }
 
@@ -81,23 +103,9 @@ fn read_erased(engine: &Engine, place: Place<'_>, named: &[u8]) -> Result<(), St
     in_stored_context(&carrier, || place.read_named(&carrier, named))
 }
 
-pub(crate) fn encode_args<T: Wire>(carrier: &Arc<dyn Carrier>, args: &T) -> Result<Outgoing, Why> {
-    write_args(carrier, &args, Analysis::of::<T>)
-}
-
-pub(crate) fn decode_args<T: Wire>(
-    carrier: &Arc<dyn Carrier>,
-    from: NodeId,
-    stored: &[u8],
-) -> Result<T, String> {
-    let mut args = None;
-    let error = read_args(Place::cold(&mut args), Analysis::of::<T>, carrier, from, stored).err();
-    args.ok_or_else(|| error.unwrap_or_default())
-}
-
 /// Encodes the state of an actor. It can have references only within [`storing`].
 pub(crate) fn encode_state(state: &dyn Encode) -> Result<Bytes, Fault> {
-    let mut bytes = header(None);
+    let mut bytes = Header { version: Version::Value, fingerprint: 0 }.before(&[]);
     named::write(state, &mut bytes).map_err(Fault::new)?;
     Ok(bytes.into())
 }
@@ -108,7 +116,7 @@ pub(crate) fn storing(
     engine: &Engine,
     encode: &dyn Fn() -> Option<Result<Bytes, Fault>>,
 ) -> Option<Result<Bytes, Fault>> {
-    match in_storing_context(&carrier(engine), encode) {
+    match in_storing_context(&carrier(engine), Mode::CHECKPOINT, encode) {
         (Some(Err(fault)), Some(why)) if !fault.to_string().contains(&why.to_string()) => {
             Some(Err(Fault::new(format!("{fault}: {why}"))))
         }
@@ -135,42 +143,20 @@ fn carrier(engine: &Engine) -> Arc<dyn Carrier> {
     attached.unwrap_or_else(|| Offline::of(engine))
 }
 
-fn write_args(
-    carrier: &Arc<dyn Carrier>,
-    args: &dyn Encode,
-    analyse: fn(&Engine) -> Arc<Analysis>,
-) -> Result<Outgoing, Why> {
-    if !carrier.takes_names() {
-        return encode_erased(carrier, args, Mode::POSITIONAL);
+impl Header {
+    /// Returns the header of stored bytes, and the value behind it.
+    pub(super) fn split(stored: &[u8]) -> Option<(Self, &[u8])> {
+        let (version, rest) = match stored.strip_prefix(MAGIC)?.split_first()? {
+            (1, rest) => (Version::Value, rest),
+            (2, rest) => (Version::Arguments, rest),
+            _ => return None,
+        };
+        let (fingerprint, named) = rest.split_first_chunk()?;
+        Some((Self { version, fingerprint: u64::from_le_bytes(*fingerprint) }, named))
     }
-    let mut outgoing = encode_erased(carrier, args, Mode::NAMED)?;
-    outgoing.head.splice(..0, header(analyse(&carrier.engine()).fingerprint));
-    Ok(outgoing)
-}
 
-fn read_args(
-    place: Place<'_>,
-    analyse: fn(&Engine) -> Arc<Analysis>,
-    carrier: &Arc<dyn Carrier>,
-    from: NodeId,
-    stored: &[u8],
-) -> Result<(), String> {
-    let (reading, bytes) = match split(stored) {
-        Some((theirs, named)) => {
-            let is_same = analyse(&carrier.engine()).fingerprint == Some(theirs);
-            (Reading::with_names(is_same), named)
-        }
-        None => (Reading::Positional, stored),
-    };
-    reading.apply(|| decode_into(place, None, carrier, from, bytes, Payloads::new()))
-}
-
-fn header(fingerprint: Option<u64>) -> Vec<u8> {
-    [&MAGIC[..], &fingerprint.unwrap_or(0).to_le_bytes()].concat()
-}
-
-/// Returns the fingerprint of the writer's type, and the value.
-fn split(stored: &[u8]) -> Option<(u64, &[u8])> {
-    let (fingerprint, named) = stored.strip_prefix(MAGIC)?.split_first_chunk()?;
-    Some((u64::from_le_bytes(*fingerprint), named))
+    /// Returns the stored bytes for a value with names.
+    pub(super) fn before(self, named: &[u8]) -> Vec<u8> {
+        [&MAGIC[..], &[self.version as u8], &self.fingerprint.to_le_bytes(), named].concat()
+    }
 }

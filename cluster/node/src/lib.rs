@@ -111,6 +111,9 @@ pub use extension::{Extension, ExtensionStatus, WeakNode};
 #[cfg(feature = "net")]
 pub use hosting::drain::Drained;
 #[cfg(feature = "net")]
+#[doc(hidden)]
+pub use hosting::state::ActorState;
+#[cfg(feature = "net")]
 pub use lifecycle::{Entrance, NotReady, ShutdownError};
 #[cfg(feature = "net")]
 pub use members::changes::{MemberChange, MemberChanges};

@@ -3,17 +3,20 @@
 use mobula_actors::{CallError, DEADLINE_DEFAULT, Kind, Reply, Why};
 use mobula_node::Node;
 use mobula_node::keys::hash_of;
+use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep};
 
+use crate::agenda::Agenda;
 use crate::limits::VIEW_INTERVAL;
-use crate::protocol::{Deletion, Entry, Request};
+use crate::protocol::{Deletion, Entry, Request, Version};
+use crate::replica::{Acknowledge, Replica};
 use crate::service::{Keyed, label};
 use crate::sharding::{Directory, shard_of};
 use crate::shards::Shards;
 use crate::subscriptions::Subscribers;
 
-/// Deletes the checkpoint of a key, and returns whether it had one. Its subscriptions end, and the next message
-/// starts a new actor.
+/// Deletes the checkpoint of a key, and returns whether it had one. Its subscriptions and reminders end, and the next
+/// message starts a new actor.
 ///
 /// This is for a key whose actor cannot start, for example because it cannot read its state. An actor that
 /// runs deletes its own state with `ctx.stop()`.
@@ -58,33 +61,53 @@ pub async fn delete<A: Kind<Args = String>>(node: &Node, key: &str) -> Result<bo
 impl<A: Kind> Shards<A> {
     /// Answers once the backup knows of the deletion.
     pub(crate) fn delete(&self, key: &str, reply: Reply<Deletion>) {
-        let shard = shard_of(key);
-        let is_complete = self.is_complete(shard);
-        let refusal = self.activations.unless_active(key, || {
-            let replica = self.replicas.get(shard);
-            let is_here =
-                replica.serving().is_some_and(|held| !held.awaited.contains_key(&hash_of(key)));
-            let Some(version) = replica.next_version(key).filter(|_| is_here && is_complete) else {
-                return Err(Deletion::Moving);
-            };
-            if replica.entries.get(key).is_none_or(|entry| entry.state.is_none()) {
-                return Err(Deletion::Done { had_state: false });
-            }
-            Ok((replica, version))
-        });
-        match refusal.unwrap_or(Err(Deletion::Active)) {
-            Ok((mut replica, version)) => {
-                let stored = Box::new(move || reply.send(Deletion::Done { had_state: true }));
-                replica.write(key, Entry { version, state: None }, stored);
-                self.replicas.changed.notify_one();
+        match self.lock_sleeping(key) {
+            Ok((replica, _)) if replica.entries.get(key).is_none_or(Entry::is_deleted) => {
                 drop(replica);
                 self.unsubscribe_all(key);
+                reply.send(Deletion::Done { had_state: false });
             }
-            Err(answer @ Deletion::Done { .. }) => {
-                self.unsubscribe_all(key);
-                reply.send(answer);
+            Ok((replica, version)) => {
+                let had_state = replica.entries.get(key).is_some_and(|it| it.state.is_some());
+                let stored = Box::new(move || reply.send(Deletion::Done { had_state }));
+                self.erase(replica, key, version, stored);
             }
-            Err(answer) => reply.send(answer),
+            Err(refusal) => reply.send(refusal),
         }
+    }
+
+    /// Deletes a key that sleeps, if its entry `is_due`. Returns `false` if that has to be tried again.
+    pub(crate) fn erase_if(&self, key: &str, is_due: impl FnOnce(&Agenda, &Entry) -> bool) -> bool {
+        let Ok((replica, version)) = self.lock_sleeping(key) else { return false };
+        if replica.entries.get(key).is_some_and(|entry| is_due(&replica.agenda, entry)) {
+            self.erase(replica, key, version, Box::new(|| ()));
+        }
+        true
+    }
+
+    /// Locks the shard of a key that sleeps on this node, so that no actor starts. Also returns its next version.
+    fn lock_sleeping(&self, key: &str) -> Result<(MutexGuard<'_, Replica>, Version), Deletion> {
+        let shard = shard_of(key);
+        let is_complete = self.is_complete(shard);
+        let replica = self.replicas.get(shard);
+        if replica.running.contains_key(key) {
+            return Err(Deletion::Active);
+        }
+        let is_here = replica.serving().is_some_and(|it| !it.awaited.contains_key(&hash_of(key)));
+        let version = replica.next_version(key).filter(|_| is_here && is_complete);
+        Ok((replica, version.ok_or(Deletion::Moving)?))
+    }
+
+    fn erase(
+        &self,
+        mut replica: MutexGuard<'_, Replica>,
+        key: &str,
+        version: Version,
+        stored: Acknowledge,
+    ) {
+        replica.write(key, Entry::new(version, None), stored);
+        drop(replica);
+        self.replicas.changed.notify_one();
+        self.unsubscribe_all(key);
     }
 }

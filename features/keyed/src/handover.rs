@@ -21,7 +21,6 @@ use mobula_actors::wire::{self, Schema};
 use mobula_actors::{CallError, Kind, Reply, Why};
 use mobula_node::keys::{Mail, actor_of_key, hash_of};
 use mobula_node::{Node, extension};
-use serde_bytes::ByteBuf;
 use tokio::time::{Instant, sleep};
 
 use crate::keeper::Keeper;
@@ -62,7 +61,7 @@ impl<A: Kind> Shards<A> {
     /// Gives the actors of the shards a moment to end, and returns the keys that are still leaving.
     pub(crate) async fn slow_leavers(&self, shards: &[Shard]) -> Vec<Leaver> {
         let deadline = Instant::now() + QUICK_KEYS_TIMEOUT;
-        let is_running = |shard: &Shard| self.replicas.get(*shard).running > 0;
+        let is_running = |shard: &Shard| !self.replicas.get(*shard).running.is_empty();
         while shards.iter().any(is_running) && Instant::now() < deadline {
             sleep(HANDOVER_POLL).await;
         }
@@ -72,10 +71,9 @@ impl<A: Kind> Shards<A> {
     /// Lets the node that has claimed the shard store the latest checkpoint of a leaving key.
     pub(crate) async fn confirm_state(&self, keeper: &Keeper) {
         let promised = self.replicas.get(keeper.shard).promised;
-        let Some((version, state)) = keeper.unconfirmed() else { return };
+        let Some(entry) = keeper.unconfirmed() else { return };
         let Some((term, owner)) = promised else { return };
-        let key = keeper.key.clone();
-        let entry = Entry { version, state: state.as_deref().map(ByteBuf::from) };
+        let (key, version) = (keeper.key.clone(), entry.version);
         match self.ask(owner, |reply| Request::Confirm { key, entry, term, reply }).await.flatten()
         {
             Some(true) => keeper.acknowledge(version),
@@ -270,12 +268,16 @@ impl<A: Kind> Shards<A> {
             let Some(held) = replica.ownership.as_mut().filter(|held| held.term == term) else {
                 continue;
             };
+            let awaited = held.awaited.len();
             held.awaited.retain(|hash, hosts| {
                 if hosts.remove(&host).is_some() {
                     hosts.extend(leavers.get(hash).map(|stays| (host, *stays)));
                 }
                 !hosts.is_empty()
             });
+            if held.awaited.len() < awaited {
+                replica.reschedule_all();
+            }
         }
     }
 }

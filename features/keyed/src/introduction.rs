@@ -22,7 +22,9 @@ impl<A: Kind> Shards<A> {
     /// Whether a key without a checkpoint here has none on any other host either.
     pub(crate) fn is_complete(&self, shard: Shard) -> bool {
         // This also applies to a shard that the view has just assigned to another node.
-        self.misses_no_host() && self.has_consulted_all(shard, &self.directory.view())
+        self.misses_no_host()
+            && !self.majority.is_lost()
+            && self.has_consulted_all(shard, &self.directory.view())
     }
 
     /// Whether the view, if it is read afterwards, has all hosts that peers and senders have named.
@@ -124,12 +126,13 @@ mod tests {
         assert!(node.until(Duration::from_secs(60), met).await);
         let shards = Shards::<Idle> {
             me: node.id().unwrap(),
-            replicas: Arc::default(),
+            replicas: Arc::new(crate::shards::Replicas::new(None)),
             directory: Directory::of(&node, "idle"),
             activations: Activations::new("idle".into()),
             denial: std::sync::Once::new(),
             introduced: true.into(),
             hurries: false.into(),
+            majority: crate::majority::Majority::default(),
             service: |_, _| None,
         };
         for shard in 0..=Shard::MAX {

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use mobula_actors::spawner::{Notice, Watch};
@@ -13,8 +14,8 @@ use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 use tokio::sync::Notify;
 
-use crate::limits::STATE_BYTES_MAX;
-use crate::protocol::{Entry, Version};
+use crate::limits::{RETRY_PAUSE, STATE_BYTES_MAX};
+use crate::protocol::{Entry, Millis, Reminder, Version, millis, now};
 use crate::replica::{Acknowledge, Replica};
 use crate::sharding::Shard;
 use crate::shards::Replicas;
@@ -29,6 +30,22 @@ pub(crate) struct Keeper {
     pub(crate) control: Mutex<Option<Arc<dyn Control>>>,
     pub(crate) ended: Notify,
     writes: Arc<Mutex<Writes>>,
+    pub(crate) schedule: Mutex<Schedule>,
+    /// The run has got a reminder.
+    pub(crate) reminded: Notify,
+    /// Before this time, no timer or reminder starts a run or sends a message, because the last run has failed.
+    retry_at: AtomicU64,
+}
+
+/// The timers and reminders of the present run, which are stored with its next checkpoint.
+#[derive(Default)]
+pub(crate) struct Schedule {
+    /// Nothing is stored for a run until it has started, or a key that cannot start would try for ever.
+    has_started: bool,
+    is_awake: bool,
+    pub(crate) reminders: Vec<Reminder>,
+    /// It differs from that of the latest checkpoint.
+    pub(crate) has_changed: bool,
 }
 
 /// The checkpoints that no second node is known to have. They outlive the ownership, so that the next owner
@@ -36,18 +53,56 @@ pub(crate) struct Keeper {
 struct Writes {
     /// That of the latest checkpoint.
     version: Version,
-    /// The latest checkpoint, while `waiting` is not empty.
-    state: Option<Bytes>,
+    /// The latest checkpoint, while `waiting` is not empty. It is boxed, since most keys have none.
+    latest: Option<Box<Entry>>,
     waiting: VecDeque<(Version, Acknowledge)>,
 }
 
-/// Counts an actor as running in its shard, and ends it when dropped.
+/// Lists an actor as running in its shard, and ends it when dropped.
 pub(crate) struct Running(pub(crate) Arc<Keeper>);
 
 impl Keeper {
-    pub(crate) fn checkpoint(&self) -> Option<Bytes> {
+    /// Returns the checkpoint for a new run, and goes back to the reminders that were stored with it.
+    pub(crate) fn restore(&self) -> Option<Bytes> {
         let replica = self.replicas.get(self.shard);
-        Some(Bytes::copy_from_slice(replica.entries.get(&self.key)?.state.as_ref()?))
+        let reminders = replica.entries.get(&self.key).map(|entry| entry.reminders.clone());
+        *self.schedule.lock() =
+            Schedule { reminders: reminders.unwrap_or_default(), ..Schedule::default() };
+        replica.checkpoint(&self.key)
+    }
+
+    /// Records that the run has started. A key that `can_expire` counts as awake, so that its time runs from its
+    /// sleep, and not from a crash (KG-2).
+    pub(crate) fn note_start(&self, can_expire: bool) {
+        let mut schedule = self.schedule.lock();
+        schedule.has_started = true;
+        let is_awake = schedule.is_awake || can_expire;
+        drop(schedule);
+        self.set_awake(is_awake);
+    }
+
+    /// Records whether the next owner has to start the key (KG-1). An owner stores that at once, with the latest
+    /// state, since the actor may not get to its next checkpoint.
+    pub(crate) fn set_awake(&self, is_awake: bool) {
+        let mut replica = self.replicas.get(self.shard);
+        let mut schedule = self.schedule.lock();
+        schedule.is_awake = is_awake;
+        let latest = replica.entries.get(&self.key);
+        if !self.owns(&replica) || !schedule.has_started {
+            schedule.has_changed = true;
+        } else if latest.is_some_and(|entry| entry.is_awake) != is_awake {
+            let entry = Entry { is_awake, ..latest.cloned().unwrap_or_default() };
+            self.write_to(&mut replica, entry, Box::new(|| ()));
+        }
+    }
+
+    /// Makes timers and reminders wait, so that one which always fails does not spin.
+    pub(crate) fn pause_retries(&self) {
+        self.retry_at.store(now() + millis(RETRY_PAUSE), Ordering::Relaxed);
+    }
+
+    pub(crate) fn retry_at(&self) -> Millis {
+        self.retry_at.load(Ordering::Relaxed)
     }
 
     /// Whether the ownership in which the actor started still lasts.
@@ -56,9 +111,12 @@ impl Keeper {
     }
 
     /// Returns the latest checkpoint, unless it is stored.
-    pub(crate) fn unconfirmed(&self) -> Option<(Version, Option<Bytes>)> {
-        let writes = self.writes.lock();
-        (!writes.waiting.is_empty()).then(|| (writes.version, writes.state.clone()))
+    pub(crate) fn unconfirmed(&self) -> Option<Entry> {
+        self.writes.lock().latest.as_deref().cloned()
+    }
+
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.writes.lock().waiting.is_empty()
     }
 
     /// Tells the actor that its checkpoints up to `version` are stored.
@@ -68,8 +126,10 @@ impl Keeper {
 
     /// Tells the actor that its checkpoints are lost.
     pub(crate) fn give_up(&self) {
-        let waiting = std::mem::take(&mut self.writes.lock().waiting);
-        drop(waiting);
+        let mut writes = self.writes.lock();
+        let lost = (writes.latest.take(), std::mem::take(&mut writes.waiting));
+        drop(writes);
+        drop(lost);
     }
 
     fn subscribers(&self) -> Option<Arc<dyn Subscribers>> {
@@ -80,23 +140,53 @@ impl Keeper {
         replica.ownership.as_ref().is_some_and(|held| held.since == self.since)
     }
 
-    fn write(&self, state: Option<Bytes>, stored: Acknowledge) {
+    /// Stores a state together with the schedule of the run.
+    fn write(&self, state: Option<&[u8]>, stored: Acknowledge) {
         let mut replica = self.replicas.get(self.shard);
+        let mut schedule = self.schedule.lock();
+        schedule.has_changed = false;
+        let entry = Entry {
+            state: state.map(ByteBuf::from),
+            is_awake: schedule.is_awake,
+            reminders: schedule.reminders.clone(),
+            ..Entry::default()
+        };
+        self.write_to(&mut replica, entry, stored);
+    }
+
+    /// Gives an entry the next version, and stores it.
+    fn write_to(&self, replica: &mut Replica, entry: Entry, stored: Acknowledge) {
         let mut writes = self.writes.lock();
-        let is_owner = self.owns(&replica);
+        let is_owner = self.owns(replica);
         let (term, count) = writes.version;
         let version = replica
             .next_version(&self.key)
             .filter(|_| is_owner)
             .unwrap_or_else(|| (term, count.saturating_add(1)));
+        let entry = Entry { version, written_at: now(), ..entry };
         if is_owner {
-            let entry = Entry { version, state: state.as_deref().map(ByteBuf::from) };
             let writes = self.writes.clone();
-            replica.write(&self.key, entry, Box::new(move || acknowledge(&writes, version)));
+            replica.write(
+                &self.key,
+                entry.clone(),
+                Box::new(move || acknowledge(&writes, version)),
+            );
             self.replicas.changed.notify_one();
         }
-        (writes.version, writes.state) = (version, state);
+        (writes.version, writes.latest) = (version, Some(Box::new(entry)));
         writes.waiting.push_back((version, stored));
+    }
+
+    /// Deletes all that is stored of the key, whose actor has stopped.
+    fn delete(&self) {
+        *self.schedule.lock() = Schedule::default();
+        let replica = self.replicas.get(self.shard);
+        let is_stored = replica.entries.get(&self.key).is_some_and(|entry| !entry.is_deleted());
+        let must_write = is_stored || !self.owns(&replica);
+        drop(replica);
+        if must_write {
+            self.write(None, Box::new(|| ()));
+        }
     }
 
     fn refuse(&self, bytes: usize) {
@@ -114,7 +204,7 @@ fn acknowledge(writes: &Mutex<Writes>, stored: Version) {
     let count = writes.waiting.partition_point(|(version, _)| *version <= stored);
     let acknowledged = Vec::from_iter(writes.waiting.drain(..count));
     if writes.waiting.is_empty() {
-        writes.state = None;
+        writes.latest = None;
     }
     drop(writes);
     acknowledged.into_iter().for_each(|(_, acknowledge)| acknowledge());
@@ -126,7 +216,7 @@ impl Watch for Keeper {
             Notice::Checkpoint { state, .. } if state.len() > STATE_BYTES_MAX => {
                 self.refuse(state.len())
             }
-            Notice::Checkpoint { state, stored, .. } => self.write(Some(state), stored),
+            Notice::Checkpoint { state, stored, .. } => self.write(Some(&state), stored),
             Notice::Ended { exit, .. } => {
                 match self.subscribers() {
                     Some(subscribers) if exit == Exit::Normal => {
@@ -135,9 +225,10 @@ impl Watch for Keeper {
                     Some(subscribers) if exit.is_abnormal() => subscribers.note_crash(&self.key),
                     _ => {}
                 }
-                if exit == Exit::Normal && (self.checkpoint().is_some() || !self.is_owner()) {
-                    self.write(None, Box::new(|| ()));
+                if exit == Exit::Normal {
+                    self.delete();
                 } else if exit.is_abnormal() && exit != Exit::Killed {
+                    self.pause_retries();
                     tracing::warn!(target: "mobula::keyed", key = self.key, %exit, "a keyed actor returns to its last checkpoint");
                 }
                 self.ended.notify_one();
@@ -154,6 +245,21 @@ impl Watch for Keeper {
         let (host, key) = (self.subscribers()?, self.key.as_str().into());
         Some(Box::new(SubscribedKey { host, key, shard: self.shard }))
     }
+
+    fn timer_is_set(&self) {
+        self.set_awake(true);
+    }
+
+    fn has_no_state(&self) {
+        if self.schedule.lock().has_changed {
+            let state = self.replicas.get(self.shard).checkpoint(&self.key);
+            self.write(state.as_deref(), Box::new(|| ()));
+        }
+    }
+
+    fn as_any(&self) -> Option<&dyn Any> {
+        Some(self)
+    }
 }
 
 impl Running {
@@ -163,13 +269,25 @@ impl Running {
         let shard = hash as Shard;
         let mut replica = replicas.get(shard);
         let since = replica.serving().filter(|held| !held.awaited.contains_key(&hash))?.since;
-        let writes =
-            Writes { version: replica.next_version(key)?, state: None, waiting: VecDeque::new() };
-        replica.running += 1;
-        let (replicas, key, writes) =
-            (replicas.clone(), key.to_owned(), Arc::new(Mutex::new(writes)));
-        let (control, ended) = Default::default();
-        Some(Self(Arc::new(Keeper { replicas, shard, key, since, control, ended, writes })))
+        let version = replica.next_version(key)?;
+        let keeper = Arc::new(Keeper {
+            replicas: replicas.clone(),
+            shard,
+            key: key.to_owned(),
+            since,
+            control: Mutex::default(),
+            ended: Notify::new(),
+            writes: Arc::new(Mutex::new(Writes {
+                version,
+                latest: None,
+                waiting: VecDeque::new(),
+            })),
+            schedule: Mutex::default(),
+            reminded: Notify::new(),
+            retry_at: AtomicU64::new(0),
+        });
+        replica.running.insert(key.into(), Arc::downgrade(&keeper));
+        Some(Self(keeper))
     }
 }
 
@@ -180,6 +298,9 @@ impl Drop for Running {
             control.retire();
             control.kill(Exit::Killed);
         }
-        self.0.replicas.get(self.0.shard).running -= 1;
+        let Keeper { replicas, shard, key, .. } = &*self.0;
+        let mut replica = replicas.get(*shard);
+        replica.running.remove(&**key);
+        replica.reschedule(key, self.0.retry_at());
     }
 }

@@ -7,12 +7,17 @@
 //!
 //! Programs use this crate as `mobula::keyed`. The manual, with an example, is `docs/guides/actors/keyed.md`.
 
+mod agenda;
 mod deletion;
 mod handover;
 mod introduction;
 mod keeper;
 pub mod limits;
+mod listing;
+mod majority;
+mod options;
 mod protocol;
+mod reminders;
 mod replica;
 mod replication;
 mod runner;
@@ -24,4 +29,7 @@ mod subscriptions;
 mod takeover;
 
 pub use deletion::delete;
+pub use listing::list;
+pub use options::KeyedOptions;
+pub use reminders::{KeyedContext, ReminderError};
 pub use service::{Keyed, KeyedBuilder, KeyedNode, KeyedStatus};

@@ -10,12 +10,17 @@ pub const KEY_BYTES_MAX: usize = keys::KEY_BYTES_MAX;
 pub const KINDS_MAX: usize = keys::KINDS_MAX;
 /// The maximum size of the checkpoint of one key.
 pub const STATE_BYTES_MAX: usize = 512 << 10;
-/// The number of messages that may wait for one key.
+/// The number of messages that may wait for one key, before its senders are slowed down.
 pub const WAITING_MAX: usize = keys::WAITING_MAX;
+/// The maximum size of all reminders of one key, with their names and their encoded messages.
+pub const REMINDER_BYTES_MAX: usize = 64 << 10;
+/// How long the reminders and timers of an actor wait after it has crashed, or has failed to start.
+pub const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long a node remembers that a key was deleted, so that no older copy brings it back.
+pub const DELETION_MEMORY: Duration = Duration::from_secs(60);
 /// How long an actor stays in memory without a message, by default.
 pub const IDLE_DEFAULT: Duration = Duration::from_secs(120);
-/// How long an actor that moves waits for its pipes before it goes on serving where it is. It tries again when
-/// they have ended.
+/// How long an actor whose checkpoint has failed stays before it tries to move again.
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a node looks for changes among the hosts of a kind.
 pub const VIEW_INTERVAL: Duration = keys::VIEW_INTERVAL;

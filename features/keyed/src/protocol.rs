@@ -1,6 +1,7 @@
 //! The messages with which the hosts of a kind move and replicate shards.
 
 use std::marker::PhantomData;
+use std::time::{Duration, SystemTime};
 
 use mobula_actors::id::NodeId;
 use mobula_actors::{Kind, Protocol, Reply};
@@ -83,18 +84,65 @@ pub(crate) enum Deletion {
 /// The term of the owner that wrote a checkpoint, and a counter.
 pub(crate) type Version = (u64, u64);
 
-/// The latest checkpoint of a key.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The latest checkpoint of a key. Release 0.4.0 has only the first two fields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) version: Version,
-    /// `None` after the actor has deleted its state.
+    /// `None` if the actor saves no state, or has deleted it.
     pub(crate) state: Option<ByteBuf>,
+    #[serde(default = "now")]
+    pub(crate) written_at: Millis,
+    /// Its actor runs, and has set a timer or can expire, so the next owner starts it at once.
+    #[serde(default)]
+    pub(crate) is_awake: bool,
+    #[serde(default)]
+    pub(crate) reminders: Vec<Reminder>,
+}
+
+/// A message that a key gets at a certain time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reminder {
+    pub(crate) name: String,
+    pub(crate) due: Millis,
+    pub(crate) period: Option<Millis>,
+    /// With names, since another version of the program may read it.
+    pub(crate) message: ByteBuf,
+}
+
+/// A duration, or a time since the start of 1970, which is all that nodes have in common.
+pub(crate) type Millis = u64;
+
+pub(crate) fn now() -> Millis {
+    let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    Millis::try_from(since_1970.as_millis()).unwrap_or(Millis::MAX)
+}
+
+/// Rounds up, so that nothing happens early.
+pub(crate) fn millis(duration: Duration) -> Millis {
+    Millis::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(Millis::MAX)
 }
 
 impl Entry {
+    pub(crate) fn new(version: Version, state: Option<ByteBuf>) -> Self {
+        Self { version, state, written_at: now(), ..Self::default() }
+    }
+
+    /// Whether it only records that there is nothing left of the key.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.state.is_none() && !self.is_awake && self.reminders.is_empty()
+    }
+
     /// Returns an upper bound for the encoded size.
     pub(crate) fn bytes(&self, key: &str) -> usize {
-        32 + key.len() + self.state.as_ref().map_or(0, |state| state.len())
+        let reminders = self.reminders.iter().map(Reminder::bytes).sum::<usize>();
+        128 + key.len() + self.state.as_ref().map_or(0, |state| state.len()) + reminders
+    }
+}
+
+impl Reminder {
+    /// Returns an upper bound for the encoded size.
+    pub(crate) fn bytes(&self) -> usize {
+        64 + self.name.len() + self.message.len()
     }
 }
 

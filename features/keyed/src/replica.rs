@@ -6,10 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Weak;
 
 use mobula_actors::id::NodeId;
 
-use crate::protocol::{Entry, Page, Version};
+use crate::agenda::Agenda;
+use crate::keeper::Keeper;
+use crate::protocol::{Entry, Millis, Page, Version};
 
 /// Tells an actor that its checkpoint is stored.
 pub(crate) type Acknowledge = Box<dyn FnOnce() + Send>;
@@ -24,8 +27,12 @@ pub(crate) struct Replica {
     /// The latest term that has claimed the shard, and its node.
     pub(crate) promised: Option<(u64, NodeId)>,
     pub(crate) ownership: Option<Ownership>,
-    /// The number of actors that run here.
-    pub(crate) running: usize,
+    /// The keys whose actors run here.
+    pub(crate) running: BTreeMap<Box<str>, Weak<Keeper>>,
+    pub(crate) agenda: Agenda,
+    /// The highest count in any version so far. A key that is used again after its deletion was forgotten must still
+    /// get a later version, since the backup may remember for longer.
+    highest_count: u64,
 }
 
 /// The state of a shard on its owner.
@@ -62,6 +69,10 @@ impl Default for Progress {
 }
 
 impl Replica {
+    pub(crate) fn new(agenda: Agenda) -> Self {
+        Self { agenda, ..Self::default() }
+    }
+
     /// Returns the ownership if new actors may start here.
     pub(crate) fn serving(&self) -> Option<&Ownership> {
         self.ownership.as_ref().filter(|ownership| !ownership.released)
@@ -80,24 +91,53 @@ impl Replica {
 
     /// Keeps the newer version of each entry.
     pub(crate) fn merge(&mut self, entries: Vec<(String, Entry)>) {
+        // A copy on a node of 0.4.0 lacks the schedule.
+        let rank = |entry: &Entry| (entry.version, entry.is_awake || !entry.reminders.is_empty());
         for (key, entry) in entries {
-            if self.entries.get(&key).is_none_or(|known| known.version < entry.version) {
-                self.entries.insert(key, entry);
+            if self.entries.get(&key).is_none_or(|known| rank(known) < rank(&entry)) {
+                self.put(&key, entry);
             }
         }
     }
 
     /// Returns the version of the next checkpoint of a key, if this node owns the shard.
     pub(crate) fn next_version(&self, key: &str) -> Option<Version> {
-        let (term, count) = self.entries.get(key).map_or((0, 0), |entry| entry.version);
-        Some((self.ownership.as_ref()?.term.max(term), count.saturating_add(1)))
+        let term = self.entries.get(key).map_or(0, |entry| entry.version.0);
+        Some((self.ownership.as_ref()?.term.max(term), self.highest_count.saturating_add(1)))
     }
 
     /// Stores a checkpoint and has it replicated, if this node owns the shard.
     pub(crate) fn write(&mut self, key: &str, entry: Entry, stored: Acknowledge) {
         let Some(ownership) = &mut self.ownership else { return };
-        self.entries.insert(key.to_owned(), entry);
         ownership.changes.entry(key.to_owned()).or_default().push(stored);
+        self.put(key, entry);
+    }
+
+    /// Drops a copy that is no longer needed.
+    pub(crate) fn clear(&mut self) {
+        self.entries.clear();
+        self.agenda.clear();
+    }
+
+    /// Puts a key on the agenda again, for `earliest` or later.
+    pub(crate) fn reschedule(&mut self, key: &str, earliest: Millis) {
+        if let Some(entry) = self.entries.get(key) {
+            self.agenda.remove(key, entry);
+            self.agenda.add(key, entry, earliest);
+        }
+    }
+
+    pub(crate) fn reschedule_all(&mut self) {
+        self.entries.iter().for_each(|(key, entry)| self.agenda.add(key, entry, 0));
+    }
+
+    fn put(&mut self, key: &str, entry: Entry) {
+        self.highest_count = self.highest_count.max(entry.version.1);
+        if let Some(previous) = self.entries.get(key) {
+            self.agenda.remove(key, previous);
+        }
+        self.agenda.add(key, &entry, 0);
+        self.entries.insert(key.to_owned(), entry);
     }
 
     /// Returns entries from a key on, until `room` bytes are used up.
@@ -128,10 +168,19 @@ mod tests {
         let mut replica = Replica::default();
         assert!(replica.promise(1, old));
         replica.ownership = Some(Ownership { term: 1, since: 1, ..Ownership::default() });
-        let entry = Entry { version: (1, 1), state: None };
+        let entry = Entry::new((1, 1), None);
         replica.write("before", entry.clone(), Box::new(|| ()));
         assert!(!replica.promise(1, new) && replica.promise(2, new) && !replica.promise(1, old));
         replica.write("after", entry, Box::new(|| ()));
         assert_eq!(replica.entries.keys().collect::<Vec<_>>(), ["before"]);
+    }
+
+    #[test]
+    fn a_key_whose_deletion_is_forgotten_gets_a_later_version_than_its_backup_has() {
+        let ownership = Some(Ownership { term: 1, since: 1, ..Ownership::default() });
+        let mut replica = Replica { ownership, ..Replica::default() };
+        replica.write("anna", Entry::new((1, 57), None), Box::new(|| ()));
+        replica.entries.remove("anna");
+        assert_eq!(replica.next_version("anna"), Some((1, 58)));
     }
 }

@@ -65,8 +65,8 @@ impl<A: Kind> Shards<A> {
     fn collect(&self, first: Shard, view: &View) -> BTreeMap<Option<NodeId>, Vec<ShardTransfer>> {
         let mut round = BTreeMap::<_, Vec<_>>::new();
         // The view of a node that has ended is empty. That must not be taken to mean that its shards
-        // need no backup (KB-1).
-        if view.hosts.is_empty() {
+        // need no backup (KB-1), and neither must that of a minority.
+        if view.hosts.is_empty() || !self.majority.vouches_for(view) {
             return round;
         }
         let mut room = PAGE_BYTES;

@@ -1,14 +1,16 @@
 //! Runs the actor of one key: starts it from its checkpoint, restarts it, and lets it depart when
 //! it is idle or has to move.
 //!
-//! Messages wait in the inbox of the key, and the runner feeds them to the mailbox of the actor a
-//! few at a time. To *depart* is to end with a checkpoint.
+//! Messages wait in the inbox of the key, which feeds them to the mailbox of the actor a few at a
+//! time. To *depart* is to end with a checkpoint.
 //!
 //! Invariants:
 //! - **KU-1** Each run starts from the latest checkpoint of its key.
 //! - **KU-2** The messages that an actor has not handled when it ends keep their order, and go
 //!   before those in the inbox.
 //! - **KU-3** An actor that is a member of a group does not depart for being idle.
+//! - **KU-4** A key that only another host or another program can serve keeps its casts. Its callers get
+//!   the reason.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
@@ -17,43 +19,46 @@ use std::time::Duration;
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::spawner::{IntoSeed, Local, Order, Request, Site, start_here};
-use mobula_actors::{Activity, ActorRef, Control, Departure, Engine, Kind, SpawnError, Why};
+use mobula_actors::{Activity, ActorRef, Control, Departure, Engine, Exit, Kind, SpawnError, Why};
 use mobula_node::keys;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::keeper::{Keeper, Running};
 use crate::limits::{HANDOVER_TIMEOUT, VIEW_INTERVAL};
-use crate::sharding::{Activate, Inbox, Shard};
+use crate::options::KeyedOptions;
+use crate::protocol::now;
+use crate::sharding::{Activate, FED_MESSAGES, Inbox, Shard};
 use crate::shards::{HANDOVER_POLL, Replicas, Shards};
 
-/// The number of messages in the actor's own mailbox. Further ones stay in the inbox, which has the limit.
-const MAILBOX_MESSAGES: usize = 64;
 /// How many times an actor is probed within its idle timeout.
 const IDLE_PROBES: u32 = 4;
+/// The longest wait for a reminder without a look at the clock, which can be set.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Runner<A: Kind> {
     pub(crate) engine: Engine,
     pub(crate) replicas: Arc<Replicas>,
-    pub(crate) idle: Duration,
+    pub(crate) options: KeyedOptions,
     pub(crate) shards: Weak<Shards<A>>,
 }
 
 /// One run of the actor of a key.
 struct KeyRun<'a, A: Kind> {
+    runner: &'a Runner<A>,
     shards: &'a Shards<A>,
-    keeper: &'a Keeper,
+    keeper: &'a Arc<Keeper>,
     inbox: &'a Inbox<A::Msg>,
     control: Arc<dyn Control>,
     actor: ActorRef<A::Msg>,
 }
 
-/// How long an actor that is asked to depart may take.
+/// How long an actor that has to move may take.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Urgency {
-    /// It can go on serving here, if its pipes take long or its checkpoint fails.
+    /// It can go on serving here, until its pipes have ended and it has a checkpoint.
     MayStay,
-    /// Its node is being drained, so it waits for its pipes and takes no more messages.
+    /// The same, but its node is being drained, so its messages wait ever longer for its pipes.
     Draining,
     /// The next owner cannot send messages back, so it must go even if its checkpoint fails.
     Soon,
@@ -65,6 +70,9 @@ impl<A: Kind<Args = String>> Activate<A::Msg> for Runner<A> {
     fn run<'a>(&'a self, key: &'a str, inbox: &'a Inbox<A::Msg>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let Some(shards) = self.shards.upgrade() else { return sleep(VIEW_INTERVAL).await };
+            if shards.rejects_calls(inbox) {
+                return sleep(VIEW_INTERVAL).await;
+            }
             let is_known = self.replicas.get(inbox.shard).entries.contains_key(key);
             // A key without a checkpoint here may have one on a host whose copy has not been merged
             // yet.
@@ -75,13 +83,7 @@ impl<A: Kind<Args = String>> Activate<A::Msg> for Runner<A> {
                 return Box::pin(shards.wait_for_key(inbox)).await;
             };
             if let Err(error) = self.serve(&shards, &running.0, inbox).await {
-                tracing::error!(target: "mobula::keyed", kind = A::NAME, key, %error, "a keyed actor did not start");
-                // With groups or messages left in the inbox, the key would be activated again at
-                // once.
-                inbox.take_groups();
-                inbox.reject(|| {
-                    Why::Denied("the actor failed to start; see the log of its node".into())
-                });
+                Box::pin(shards.fail_start(running, inbox, error)).await;
             }
         })
     }
@@ -106,22 +108,30 @@ impl<A: Kind<Args = String>> Runner<A> {
         keeper: &Arc<Keeper>,
         inbox: &Inbox<A::Msg>,
     ) -> Result<(), SpawnError> {
-        let mut previous = None;
+        let mut previous = None::<KeyRun<'_, A>>;
         loop {
-            let (control, actor) = Box::pin(self.start(keeper, previous.take())).await?;
-            let run = KeyRun { shards, keeper, inbox, control, actor };
+            let started = Box::pin(self.start(keeper, previous.as_ref().map(|it| &it.control)));
+            let (control, actor) = started.await.inspect_err(|_| {
+                let unhandled = previous.as_ref().map(|run| run.actor.take_waiting());
+                inbox.put_back(unhandled.unwrap_or_default(), Vec::new());
+            })?;
+            let run =
+                previous.insert(KeyRun { runner: self, shards, keeper, inbox, control, actor });
             if let Some(node) = shards.directory.node() {
                 keys::rejoin(&node, &run.actor, &inbox.take_groups());
             }
+            keeper.note_start(self.options.expiry.is_some());
+            inbox.attach(run.actor.clone(), run.control.clone());
             tokio::select! {
                 biased;
                 () = keeper.ended.notified() => {}
-                never = run.work(self.idle) => match never {},
+                never = run.work() => match never {},
+                never = run.remind() => match never {},
             }
+            inbox.detach();
             if !Box::pin(run.finish()).await {
                 return Ok(());
             }
-            previous = Some(run.control);
         }
     }
 
@@ -129,16 +139,15 @@ impl<A: Kind<Args = String>> Runner<A> {
     async fn start(
         &self,
         keeper: &Arc<Keeper>,
-        previous: Option<Arc<dyn Control>>,
+        previous: Option<&Arc<dyn Control>>,
     ) -> Result<(Arc<dyn Control>, ActorRef<A::Msg>), SpawnError> {
-        let (seed, settings) =
-            A::spec(keeper.key.clone()).mailbox(2 * MAILBOX_MESSAGES).into_seed();
+        let (seed, settings) = A::spec(keeper.key.clone()).mailbox(2 * FED_MESSAGES).into_seed();
         let mut order = Order::new(&settings);
-        order.id = previous.as_ref().map_or_else(|| self.engine.next_id(), |control| control.id());
-        order.epoch = previous.as_ref().map_or(order.epoch, |control| control.epoch().next());
-        order.checkpoint = keeper.checkpoint();
+        order.id = previous.map_or_else(|| self.engine.next_id(), |control| control.id());
+        order.epoch = previous.map_or(order.epoch, |control| control.epoch().next());
+        order.checkpoint = keeper.restore();
         order.watch = Some(keeper.clone());
-        let previous = previous.map(|control| Arc::new(Local(control)) as _);
+        let previous = previous.map(|control| Arc::new(Local(control.clone())) as _);
         let request = Request { seed, settings, order, previous, avoid: Vec::new() };
         let control = start_here(&self.engine, &request).await?;
         *keeper.control.lock() = Some(control.clone());
@@ -149,58 +158,109 @@ impl<A: Kind<Args = String>> Runner<A> {
     }
 }
 
-impl<A: Kind> KeyRun<'_, A> {
-    /// Feeds the actor, and asks it to depart when it is idle or evicted. The caller sees its end.
-    async fn work(&self, idle: Duration) -> Infallible {
-        while !self.inbox.is_evicted() {
-            tokio::select! {
-                biased;
-                () = self.feed(|| self.inbox.is_evicted()) => {}
-                () = self.fall_idle(idle) => Box::pin(self.depart()).await,
+impl<A: Kind> Shards<A> {
+    /// Rejects the waiting calls of a key if this node is in a minority (KU-4). Returns whether it is.
+    fn rejects_calls(&self, inbox: &Inbox<A::Msg>) -> bool {
+        let is_minority = self.majority.is_lost();
+        if is_minority {
+            inbox.reject_calls(&Why::Denied("its node reaches no majority of the cluster".into()));
+        }
+        is_minority
+    }
+
+    /// Tells the callers of a key why its actor has not started.
+    async fn fail_start(&self, running: Running, inbox: &Inbox<A::Msg>, error: SpawnError) {
+        tracing::error!(target: "mobula::keyed", kind = A::NAME, key = &*inbox.key, %error, "a keyed actor did not start");
+        let version =
+            || self.replicas.get(inbox.shard).entries.get(&*inbox.key).map(|it| it.version);
+        let failed_version = version();
+        running.0.pause_retries();
+        drop(running);
+        // With groups left in the inbox, the key would be activated again at once.
+        inbox.take_groups();
+        let why = Why::Denied(format!("the actor failed to start: {error}").into());
+        let SpawnError::Start(Exit::InitFailed(fault)) = &error else {
+            return inbox.reject_all(&why);
+        };
+        // A rollback or a deletion helps, but not another attempt (KU-4).
+        while fault.is_unreadable_checkpoint() && !self.directory.view().staying.is_empty() {
+            if inbox.is_evicted() || version() != failed_version || inbox.reject_calls(&why) == 0 {
+                return;
             }
+            sleep(VIEW_INTERVAL).await;
+        }
+        inbox.reject_all(&why);
+    }
+}
+
+impl<A: Kind> KeyRun<'_, A> {
+    /// Asks the actor to depart when it is idle or evicted. The caller sees its end.
+    async fn work(&self) -> Infallible {
+        tokio::select! {
+            biased;
+            () = self.inbox.keep_feeding(Inbox::is_evicted) => {}
+            never = self.sleep_when_idle() => match never {},
         }
         // Few actors ever move. The box keeps this future out of the memory of all the others.
         Box::pin(async {
             tokio::select! {
                 never = self.leave() => never,
+                never = self.serve_while_leaving() => never,
                 never = self.keep_confirming() => never,
             }
         })
         .await
     }
 
-    /// Passes messages to the actor until `is_done`, which is checked whenever the inbox changes.
-    async fn feed(&self, is_done: impl Fn() -> bool) {
-        while !is_done() {
-            if self.control.backlog() >= MAILBOX_MESSAGES {
-                sleep(Duration::from_millis(1)).await;
-            } else if let Some(queued) = self.inbox.pop() {
-                if let Some(refused) = self.actor.pass(queued.message, queued.deadline) {
-                    // The actor was drained, and the next one gets the message.
-                    self.inbox.put_back(vec![(refused, queued.deadline)], Vec::new());
-                    return std::future::pending().await;
-                }
-            } else {
-                self.inbox.changed().await;
-            }
-        }
-    }
-
-    /// Returns when the actor has done nothing for `idle`, has no pipe, and is in no group (KU-3).
-    async fn fall_idle(&self, idle: Duration) {
-        let mut previous = None;
-        let mut quiet_probes = 0;
-        while quiet_probes < IDLE_PROBES || !self.groups().is_empty() {
-            sleep(idle / IDLE_PROBES).await;
+    /// Lets the actor depart when it has done nothing for the idle time, has no pipe, and is in no group (KU-3).
+    async fn sleep_when_idle(&self) -> Infallible {
+        let (mut previous, mut quiet_probes) = (None, 0);
+        loop {
+            sleep(self.runner.options.idle / IDLE_PROBES).await;
             let current = self.activity().await.filter(|activity| !activity.has_pipes);
             let is_quiet = current.is_some() && current == previous;
             quiet_probes = if is_quiet { IDLE_PROBES.min(quiet_probes + 1) } else { 0 };
             previous = current;
+            if quiet_probes == IDLE_PROBES && self.groups().is_empty() {
+                quiet_probes = 0;
+                self.keeper.set_awake(false);
+                self.control.depart(Departure::MoveAtLeisure);
+            }
         }
     }
 
-    /// Asks an evicted actor to depart until it does. Between the attempts it serves its messages.
+    /// Delivers the reminders of the key when they are due.
+    async fn remind(&self) -> Infallible {
+        loop {
+            let Some(due) = self.keeper.next_reminder() else {
+                self.keeper.reminded.notified().await;
+                continue;
+            };
+            // Most actors have no reminders. The box keeps the timer out of their memory.
+            Box::pin(async {
+                let rest = Duration::from_millis(due.saturating_sub(now()));
+                if !rest.is_zero() {
+                    // Either way, it is time to look again.
+                    let _ =
+                        timeout(rest.min(CLOCK_INTERVAL), self.keeper.reminded.notified()).await;
+                    return;
+                }
+                self.keeper.deliver_reminders(&self.runner.engine, &self.actor);
+                // Reminders overtake the mailbox, so the next one waits until the actor is through with these.
+                if self.activity().await.is_none() {
+                    std::future::pending().await
+                }
+            })
+            .await;
+        }
+    }
+
+    /// Asks an evicted actor to depart, until it does.
     async fn leave(&self) -> Infallible {
+        if self.inbox.is_leaving() {
+            // Some of the messages may be ones that only this node can handle (DP-4).
+            self.inbox.feed_all();
+        }
         // A node that stops without a handover passes no messages on, so the actor first handles those
         // in its mailbox.
         while self.shards.activations.is_stopping()
@@ -209,68 +269,45 @@ impl<A: Kind> KeyRun<'_, A> {
         {
             sleep(HANDOVER_POLL).await;
         }
+        let (mut asked_for, mut asked_at) = (None, Instant::now());
         loop {
-            self.depart().await;
-            self.inbox.set_staying(true);
-            tokio::select! {
-                () = self.feed(|| false) => {}
-                () = self.next_chance() => {}
+            let (has_failed, is_slow) =
+                (self.control.stays(), asked_at.elapsed() >= HANDOVER_TIMEOUT);
+            let how = match self.urgency() {
+                Urgency::Soon if asked_for.is_some() && (has_failed || is_slow) => break,
+                Urgency::Now if asked_for.is_some() => break,
+                Urgency::MayStay => Departure::MoveAtLeisure,
+                Urgency::Draining | Urgency::Soon | Urgency::Now => Departure::Move,
+            };
+            if asked_for.replace(how) != Some(how) || (has_failed && is_slow) {
+                self.control.depart(how);
+                asked_at = Instant::now();
             }
-            self.inbox.set_staying(false);
+            sleep(VIEW_INTERVAL).await;
+            self.shards.rejects_calls(self.inbox);
         }
+        // The actor cannot refuse this, and `serve` sees its end.
+        self.control.depart(Departure::MoveNow);
+        std::future::pending().await
     }
 
-    /// Asks the actor to end with a checkpoint. Returns only if it stays.
-    async fn depart(&self) {
-        self.control.depart(Departure::Move);
-        let mut asked = Instant::now();
+    /// Has the next owner send the messages of the key back, if its actor cannot follow the shard yet.
+    async fn serve_while_leaving(&self) -> Infallible {
         loop {
             sleep(VIEW_INTERVAL).await;
-            let stays = self.control.stays();
-            let is_slow = asked.elapsed() >= HANDOVER_TIMEOUT;
-            let how = match self.urgency() {
-                Urgency::MayStay | Urgency::Draining if stays => return,
-                Urgency::MayStay if is_slow => Departure::Postpone,
-                Urgency::Soon if stays || is_slow => Departure::MoveNow,
-                Urgency::Now => Departure::MoveNow,
-                _ => continue,
-            };
-            self.control.depart(how);
-            asked = Instant::now();
-            // The actor cannot refuse this, and `serve` sees its end.
-            if how == Departure::MoveNow {
-                return std::future::pending().await;
-            }
-        }
-    }
-
-    /// Returns when an actor that has stayed should try again.
-    async fn next_chance(&self) {
-        let earliest = Instant::now() + HANDOVER_TIMEOUT;
-        loop {
-            sleep(4 * VIEW_INTERVAL).await;
-            match self.urgency() {
-                Urgency::Soon | Urgency::Now => return,
-                _ if Instant::now() < earliest => {}
-                // Another attempt would only wait for the same pipes again.
-                Urgency::MayStay
-                    if self.activity().await.is_some_and(|activity| activity.has_pipes) => {}
-                Urgency::MayStay | Urgency::Draining => return,
+            let has_pipes = self.activity().await.is_some_and(|activity| activity.has_pipes);
+            if (has_pipes || self.control.stays()) && self.inbox.is_leaving() {
+                self.inbox.stay();
+                self.inbox.keep_feeding(|_| false).await;
             }
         }
     }
 
     fn urgency(&self) -> Urgency {
         let Shards { directory, activations, me, hurries, .. } = self.shards;
-        if !self.inbox.is_evicted() {
-            // The actor is merely idle.
-            Urgency::MayStay
-        } else if hurries.load(Ordering::SeqCst) || activations.is_stopping() || self.is_orphaned()
-        {
+        if hurries.load(Ordering::SeqCst) || activations.is_stopping() || self.is_orphaned() {
             Urgency::Now
-        } else if !self.inbox.is_leaving()
-            || self.shards.directory.view().owner(self.inbox.shard).is_none()
-        {
+        } else if !self.inbox.is_leaving() || directory.view().owner(self.inbox.shard).is_none() {
             Urgency::Soon
         } else if directory.view().staying.contains(me) {
             Urgency::MayStay
@@ -305,8 +342,11 @@ impl<A: Kind> KeyRun<'_, A> {
             {
                 return true;
             }
-            // Nobody will confirm the checkpoint of an orphan, so it does not wait.
-            if self.keeper.unconfirmed().is_none() || self.is_orphaned() {
+            // Nobody will confirm the checkpoint of an orphan, so it does not wait. That of a minority is in its
+            // replica, from where it is copied once there is a majority.
+            let is_in_vain =
+                self.is_orphaned() || (self.shards.majority.is_lost() && self.may_give_up());
+            if self.keeper.is_confirmed() || is_in_vain {
                 // The next activation gets these messages first (KU-2).
                 self.inbox.put_back(self.actor.take_waiting(), groups);
                 return false;
@@ -316,6 +356,11 @@ impl<A: Kind> KeyRun<'_, A> {
                 self.shards.confirm_state(self.keeper).await;
             }
         }
+    }
+
+    /// Whether the replica has the last checkpoint, or the node ends anyway.
+    fn may_give_up(&self) -> bool {
+        self.keeper.is_owner() || self.shards.activations.is_stopping()
     }
 
     /// Waits until the actor is between two messages. Returns `None` if it has ended.

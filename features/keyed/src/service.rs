@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{ActorRef, Fault, Kind, SpawnBoxed};
+use mobula_actors::{ActorRef, Fault, Kind, OnPartition, SpawnBoxed};
 use mobula_net::Verb;
 use mobula_node::check::Description;
 use mobula_node::keys::time_for_pipes;
@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use crate::limits::{IDLE_DEFAULT, VIEW_INTERVAL};
+use crate::majority::Majority;
+use crate::options::KeyedOptions;
 use crate::protocol::KeyedMsg;
 use crate::replica::Progress;
 use crate::runner::Runner;
@@ -34,6 +36,16 @@ pub trait KeyedBuilder: Sized {
     /// Like [`host_keyed`](Self::host_keyed), but an actor sleeps after `idle` without a message.
     #[must_use]
     fn host_keyed_with_idle<A: Kind<Args = String>>(self, idle: Duration) -> Self;
+
+    /// Like [`host_keyed`](Self::host_keyed), with [options](KeyedOptions) such as an expiry.
+    fn host_keyed_with<A: Kind<Args = String>>(self, options: KeyedOptions) -> NodeBuilder
+    where
+        Self: Into<NodeBuilder>,
+    {
+        let activations = Activations::new(label::<A>());
+        let builder = sharding::host(self.into(), &activations);
+        builder.with(Keyed::<A> { options, activations, shards: OnceLock::new() })
+    }
 }
 
 /// Adds keyed actors to a [`Node`].
@@ -41,8 +53,8 @@ pub trait KeyedNode {
     /// Returns a reference to the actor of the kind `A` with this key. The first message starts the
     /// actor on one of the nodes that host the kind, which need not include this one.
     ///
-    /// The reference stays valid wherever the actor moves. It can be sent to other nodes, but not
-    /// monitored or stopped. Messages are rejected if the key has more than 255 bytes or contains NUL.
+    /// The reference stays valid wherever the actor moves. It can be sent to other nodes and killed,
+    /// but not monitored or stopped. Messages are rejected if the key has more than 255 bytes or contains NUL.
     ///
     /// # Panics
     /// Panics if the node was created by [`Node::local`].
@@ -71,12 +83,7 @@ pub struct KeyedStatus {
 
 impl KeyedBuilder for NodeBuilder {
     fn host_keyed_with_idle<A: Kind<Args = String>>(self, idle: Duration) -> Self {
-        let activations = Activations::new(label::<A>());
-        sharding::host(self, &activations).with(Keyed::<A> {
-            idle,
-            activations,
-            shards: OnceLock::new(),
-        })
+        self.host_keyed_with::<A>(KeyedOptions::new().idle(idle))
     }
 }
 
@@ -92,12 +99,12 @@ impl KeyedNode for Node {
 }
 
 pub(crate) fn label<A: Kind>() -> String {
-    format!("keyed:{}", A::NAME)
+    ["keyed:", A::NAME].concat()
 }
 
 /// The service behind [`KeyedBuilder::host_keyed`]. Observers name it to get each [`KeyedStatus`].
 pub struct Keyed<A: Kind> {
-    idle: Duration,
+    options: KeyedOptions,
     activations: Arc<Activations<A::Msg>>,
     shards: OnceLock<Arc<Shards<A>>>,
 }
@@ -110,15 +117,15 @@ impl<A: Kind> Keyed<A> {
         for shard in 0..=Shard::MAX {
             let mut settled = !shards.must_claim(shard, &view);
             let replica = shards.replicas.get(shard);
-            status.running += replica.running;
+            status.running += replica.running.len();
             if let Some(held) = &replica.ownership {
-                status.keys += replica.keys_count();
+                status.keys += replica.stored_keys("").count();
                 settled &= view.owner(shard) == Some(shards.me)
                     && held.backup == view.backup(shard, shards.me)
                     && held.progress == Progress::Done
                     && held.awaited.is_empty();
             } else {
-                status.copies += replica.keys_count();
+                status.copies += replica.stored_keys("").count();
             }
             status.unsettled_shards += usize::from(!settled);
         }
@@ -131,7 +138,7 @@ impl<A: Kind> Keyed<A> {
         loop {
             tokio::time::sleep(VIEW_INTERVAL).await;
             let share = self.share();
-            if share.hosts == 0 && !self.activations.has_messages() {
+            if shards.majority.is_lost() || (share.hosts == 0 && !self.activations.has_messages()) {
                 return;
             }
             if share.hosts > 0
@@ -158,7 +165,7 @@ impl<A: Kind<Args = String>> Extension for Keyed<A> {
         let node = node.upgrade().ok_or(NoNode)?;
         // A node that does not know the other hosts yet would start all keys without their state.
         extension::joined(&node).await;
-        let replicas = Arc::<Replicas>::default();
+        let replicas = Arc::new(Replicas::new(self.options.expiry));
         let shards = Arc::new(Shards {
             me: node.id().ok_or(NoNode)?,
             replicas: replicas.clone(),
@@ -167,9 +174,11 @@ impl<A: Kind<Args = String>> Extension for Keyed<A> {
             denial: std::sync::Once::new(),
             introduced: false.into(),
             hurries: false.into(),
+            majority: Majority::default(),
             service: Node::extension_on::<Self>,
         });
         replicas.subscribers.get_or_init(|| Arc::downgrade(&shards) as _);
+        shards.directory.actors.get_or_init(|| Arc::downgrade(&shards) as _);
         let (copies, activations) = (replicas.clone(), Arc::downgrade(&self.activations));
         shards.directory.has_strays.get_or_init(|| {
             Box::new(move |shard| {
@@ -178,14 +187,20 @@ impl<A: Kind<Args = String>> Extension for Keyed<A> {
             })
         });
         let engine = extension::engine(&node).clone();
-        let runner =
-            Runner::<A> { engine, replicas, idle: self.idle, shards: Arc::downgrade(&shards) };
+        // The compiler has warned of this. Such an actor would forget everything in its sleep.
+        let options =
+            if A::lacks_deserialize() { self.options.idle(Duration::MAX) } else { self.options };
+        let runner = Runner::<A> { engine, replicas, options, shards: Arc::downgrade(&shards) };
         self.activations.start(Some(&node), Arc::new(runner))?;
         let shards = self.shards.get_or_init(|| shards);
         Handle::current().spawn_boxed(shards.clone().get_introduced());
         Handle::current().spawn_boxed(shards.clone().keep_balanced());
         Handle::current().spawn_boxed(shards.clone().keep_replicated());
         Handle::current().spawn_boxed(shards.clone().follow_leavers());
+        Handle::current().spawn_boxed(shards.clone().follow_agendas());
+        if self.options.on_partition == OnPartition::Wait {
+            Handle::current().spawn_boxed(shards.clone().follow_majority());
+        }
         Ok(())
     }
 

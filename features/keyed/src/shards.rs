@@ -10,6 +10,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
+use crate::agenda::Agenda;
+use crate::majority::Majority;
 use crate::protocol::{KeyedMsg, PAGE_BYTES, Request, Update};
 use crate::replica::Replica;
 use crate::sharding::{Activations, Directory, Shard};
@@ -28,18 +30,17 @@ pub(crate) struct Replicas {
     pub(crate) subscribers: OnceLock<Weak<dyn Subscribers>>,
 }
 
-impl Default for Replicas {
-    fn default() -> Self {
+impl Replicas {
+    pub(crate) fn new(expiry: Option<Duration>) -> Self {
+        let replica = |_| Mutex::new(Replica::new(Agenda::new(expiry)));
         Self {
-            shards: (0..=Shard::MAX).map(|_| Mutex::default()).collect(),
+            shards: (0..=Shard::MAX).map(replica).collect(),
             changed: Notify::new(),
             awaits: Notify::new(),
             subscribers: OnceLock::new(),
         }
     }
-}
 
-impl Replicas {
     pub(crate) fn get(&self, shard: Shard) -> MutexGuard<'_, Replica> {
         self.shards[usize::from(shard)].lock()
     }
@@ -56,6 +57,7 @@ pub(crate) struct Shards<A: Kind> {
     pub(crate) introduced: AtomicBool,
     /// Whether the time of a drain is nearly up.
     pub(crate) hurries: AtomicBool,
+    pub(crate) majority: Majority,
     /// Returns the service of the kind on a node.
     pub(crate) service: fn(&mobula_node::Node, NodeId) -> Option<ActorRef<KeyedMsg<A>>>,
 }
@@ -119,7 +121,7 @@ impl<A: Kind> Shards<A> {
             }
             Request::Discard { shards, reply } => {
                 for (shard, term) in shards {
-                    self.if_owner(shard, term, from, |replica| replica.entries.clear());
+                    self.if_owner(shard, term, from, Replica::clear);
                 }
                 reply.send(());
             }

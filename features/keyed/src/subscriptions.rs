@@ -114,7 +114,7 @@ impl<A: Kind> Shards<A> {
             all.retain(|other| *other != key);
             all.extend(is_listed.then_some(key));
             let state = (!all.is_empty()).then(|| ByteBuf::from(all.join("\0")));
-            replica.write(&name, Entry { version, state }, Box::new(|| ()));
+            replica.write(&name, Entry::new(version, state), Box::new(|| ()));
             self.replicas.changed.notify_one();
         }
         was_listed
@@ -122,16 +122,15 @@ impl<A: Kind> Shards<A> {
 }
 
 impl Replica {
-    /// Returns the number of entries that are no lists.
-    pub(crate) fn keys_count(&self) -> usize {
-        self.entries.len() - self.lists("\0").count()
-    }
-
     /// Returns the lists whose names begin with `prefix`, by the rest of their names.
     fn lists<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a Entry)> {
         let from = self.entries.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         from.map_while(move |(name, list)| Some((name.strip_prefix(prefix)?, list)))
     }
+}
+
+pub(crate) fn is_list(name: &str) -> bool {
+    name.starts_with('\0')
 }
 
 /// NUL, a hexadecimal digit, and the topic. The lowest byte of the hash has chosen the shard.

@@ -24,6 +24,7 @@ impl<A: Kind> Shards<A> {
             let view = self.directory.view();
             let missing = (0..=Shard::MAX).filter(|shard| self.must_claim(*shard, &view));
             let missing: Vec<_> = missing.take(MOVING_MAX).collect();
+            let may_claim = may_claim && self.majority.vouches_for(&view);
             if !may_claim || missing.is_empty() || self.take_over(&missing, &view).await.is_none() {
                 tokio::time::sleep(VIEW_INTERVAL).await;
             }
@@ -118,5 +119,6 @@ impl<A: Kind> Shards<A> {
                 ownership.awaited.entry(leaver.hash).or_default().insert(*host, leaver.stays);
             }
         }
+        replica.reschedule_all();
     }
 }

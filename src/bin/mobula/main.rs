@@ -1,6 +1,7 @@
 //! The command `mobula`: manages the members of a cluster, and shows the state of a running one.
 
 mod access;
+mod inspect;
 mod missing;
 #[cfg(feature = "tasks")]
 mod node;
@@ -52,6 +53,8 @@ enum Command {
     /// Shows the supervision trees of all nodes.
     #[command(after_help = OBSERVE_HELP)]
     Tree(ObserveArgs),
+    /// Shows the state of a supervised or keyed actor as JSON, or lists the keys of a kind.
+    Inspect(inspect::InspectArgs),
     /// Starts the children of a tree on the cluster that has given up, without waiting for its next attempt.
     Retry(trees::RetryArgs),
     /// Lists the checkpoints of children that a deploy has removed from their trees, or deletes one.
@@ -128,6 +131,7 @@ fn main() -> ExitCode {
         Command::Show(flags) => access::show(&flags.file),
         Command::Status(flags) => observe::status(&flags),
         Command::Tree(flags) => observe::tree(&flags),
+        Command::Inspect(flags) => inspect::inspect(&flags),
         Command::Retry(flags) => trees::retry(&flags),
         Command::Retained(flags) => trees::retained(&flags),
         Command::Objects(flags) => observe::objects(&flags),

@@ -49,6 +49,9 @@ macro_rules! version {
                 }
             }
 
+            #[derive(Clone, Serialize, Deserialize)]
+            pub struct Sale(pub $answer);
+
             pub fn program(node: NodeBuilder, children: &[&str]) -> (NodeBuilder, SupervisorSpec) {
                 let tree = Supervisor::spec(Strategy::OneForOne).named("shop").on_cluster();
                 let tree = children.iter().fold(tree, |tree, id| tree.child(*id, Shop::spec(Args::default()).anywhere()));
@@ -93,6 +96,35 @@ impl Extension for Prices {
     }
 }
 
+mod old_till {
+    pub struct Till;
+
+    #[mobula::actor(kind = "test.checked_till")]
+    impl Till {
+        fn new(_rate: u32, _name: String) -> Self {
+            Self
+        }
+
+        pub fn open(&self) {}
+    }
+}
+
+/// It has a further method, and the arguments of `new` in another order.
+mod new_till {
+    pub struct Till;
+
+    #[mobula::actor(kind = "test.checked_till")]
+    impl Till {
+        fn new(_name: String, _rate: u32) -> Self {
+            Self
+        }
+
+        pub fn close(&self) {}
+
+        pub fn open(&self) {}
+    }
+}
+
 async fn be_the_new_program(version: &str) {
     let (node, tree) = match version {
         "harmless" => harmless::program(Node::builder().with(Prices("EUR")), &["orders"]),
@@ -104,7 +136,12 @@ async fn be_the_new_program(version: &str) {
         "larger" => harmless::program(Node::builder(), &["orders", "refunds"]),
         _ => harmful::program(Node::builder().with(Prices("CHF")), &["refunds"]),
     };
-    let node = node.start().await.unwrap();
+    let node = node.host::<new_till::Till>().start().await.unwrap();
+    match version {
+        "renamed" => {}
+        "harmless" | "larger" => drop(node.topic::<harmless::Sale>("sales")),
+        _ => drop(node.topic::<harmful::Sale>("sales")),
+    }
     node.supervise(tree).await.unwrap_err();
     node.shut_down_on_signal(PATIENCE).await.unwrap();
 }
@@ -116,10 +153,13 @@ async fn it_names_what_a_deploy_would_refuse_lose_or_change_and_is_silent_otherw
         return be_the_new_program(&version).await;
     }
     let (cluster, folder) = (Cluster::new(), tempfile::tempdir().unwrap());
-    let program = |node: NodeBuilder| running::program(node.with(Prices("EUR")), &["orders"]);
+    let program = |node: NodeBuilder| {
+        running::program(node.host::<old_till::Till>().with(Prices("EUR")), &["orders"])
+    };
     let node = cluster
         .add(&Program::new(move |node| program(node).0).with_tree(program(Node::builder()).1))
         .await;
+    let _sales = node.topic::<running::Sale>("sales").unwrap();
     let orders = node.cluster_tree("shop").child("orders").await.unwrap().unwrap();
     orders.call(running::Msg::Save).timeout(PATIENCE).await.unwrap();
 
@@ -159,12 +199,18 @@ async fn it_names_what_a_deploy_would_refuse_lose_or_change_and_is_silent_otherw
         code == 1 && text.contains("lost: tree shop: the new program does not declare it"),
         "{text}"
     );
+    assert!(
+        text.contains(r#"unchecked: topics: the new program has not opened ["sales"]"#),
+        "{text}"
+    );
 
     let (code, text) = check("harmful", &[]).await;
     assert_eq!(code, 1, "{text}");
     for parts in [
         ["lost: checkpoints of test.shop", "Shop.names"],
         ["lost: prices", "in EUR"],
+        ["refused: messages of topic sales: the new program", "u32"],
+        ["refused: messages of topic sales: the running program", "text"],
         ["lost: tree shop", "\"orders\" is removed"],
         ["refused: arguments of test.shop: the new program", "`city`"],
         ["refused: checkpoints of test.shop: the running program", "`names`"],
@@ -180,7 +226,12 @@ async fn it_names_what_a_deploy_would_refuse_lose_or_change_and_is_silent_otherw
     }
     let (code, text) = check("harmful-too", &["--accept=test.shop", "--accept=in EUR"]).await;
     assert_eq!(code, 1, "the removal of a child is not accepted: {text}");
-    let all = ["--accept=test.shop", "--accept=in EUR", "--accept=\"orders\" is removed"];
+    let all = [
+        "--accept=test.shop",
+        "--accept=topic sales",
+        "--accept=in EUR",
+        "--accept=\"orders\" is removed",
+    ];
     assert_eq!(check("harmful-but-meant", &all).await.0, 0);
     assert_eq!(node.cluster_tree("shop").status().await.unwrap().spec_differs, None);
 }

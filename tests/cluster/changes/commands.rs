@@ -1,10 +1,13 @@
-//! `mobula retry` and `mobula retained`.
+//! `mobula inspect`, `mobula retry` and `mobula retained`.
 
 use mobula::cluster::Identity;
-use mobula::testing::{Cluster, eventually};
+use mobula::prelude::*;
+use mobula::testing::{Cluster, Program, eventually};
+use serde_json::json;
 
 use super::PATIENCE;
 use super::giving_up::{BookMsg, book, has_given_up, program, read, set_away, store, tree};
+use super::key_options::{Session, SessionMethods};
 
 /// Runs `mobula` against a cluster, with `flags` behind those for the cluster. Returns its exit code and output.
 async fn mobula(cluster: &Cluster, subcommand: &str, flags: &[&str]) -> (i32, String) {
@@ -19,6 +22,31 @@ async fn mobula(cluster: &Cluster, subcommand: &str, flags: &[&str]) -> (i32, St
     let output = command.output().await.unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     (output.status.code().unwrap(), text)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn inspect_shows_the_present_state_of_a_child_or_a_key() {
+    let cluster = Cluster::new();
+    let node = cluster.add(&program("for an inspection", &["cash"])).await;
+    cluster.add(&Program::new(|node| node.host_keyed::<Session>())).await;
+    store(&book(&node, "cash").await, 41).await;
+    for key in ["ben", "anna", "anna"] {
+        node.keyed::<Session>(key).visit_quickly().timeout(PATIENCE).await.unwrap();
+    }
+    let inspect = async |flags: &[&str]| mobula(&cluster, "inspect", flags).await;
+    let state = async |flags: &[&str]| {
+        let (_, text) = inspect(flags).await;
+        text.parse::<serde_json::Value>().unwrap_or_else(|_| panic!("{text}"))
+    };
+    assert_eq!(state(&["--tree", "books", "cash"]).await, json!([41]));
+    let anna = json!({ "key": "anna", "visits": 2 });
+    assert_eq!(state(&["--keyed", "test.session", "anna"]).await, anna);
+    assert_eq!(inspect(&["--keyed", "test.session"]).await, (0, "anna\nben\n".into()));
+
+    let (code, text) = inspect(&["--keyed", "test.session", "cleo"]).await;
+    assert!(code == 1 && text.contains("it is not running"), "{text}");
+    let (code, text) = inspect(&["--tree", "books", "cahs"]).await;
+    assert!(code == 1 && text.contains("has a child \"cahs\""), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

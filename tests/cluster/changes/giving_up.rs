@@ -12,6 +12,7 @@ use mobula::supervision::SuperviseError;
 use mobula::testing::{Cluster, Program, Schedule, eventually, in_time};
 
 use super::PATIENCE;
+use super::reminders::{Alarm, AlarmMethods, rings};
 
 /// The databases that are away. Each test has its own.
 static AWAY: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
@@ -73,7 +74,8 @@ pub fn tree(database: &str, children: &[&str]) -> SupervisorSpec {
 }
 
 pub fn program(database: &str, children: &[&str]) -> Program {
-    Program::new(|node| node.host::<Book>()).with_tree(tree(database, children))
+    Program::new(|node| node.host::<Book>().host_keyed::<Alarm>())
+        .with_tree(tree(database, children))
 }
 
 /// Starts three nodes, and a client that stays through all changes.
@@ -212,7 +214,7 @@ async fn a_new_spec_mends_a_tree_that_has_given_up() {
     assert_eq!(read(&cash).await, [1]);
 }
 
-/// RE-4, RZ-1. `MOBULA_SEEDS=0..200` runs more seeds.
+/// RE-4, RZ-1, KG-1. `MOBULA_SEEDS=0..200` runs more seeds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn panics_failing_starts_and_removed_children_lose_nothing_that_was_stored() {
     stream::iter(Schedule::seeds(0..2)).for_each_concurrent(6, run).await;
@@ -224,6 +226,7 @@ async fn run(seed: u64) {
     let (cluster, client) = start(&old).await;
     let cash = book(&client, "cash").await;
     store(&book(&client, "fax").await, 41).await;
+    let alarms = set_alarms(&client, seed).await;
 
     let is_over = AtomicBool::new(false);
     let changes = async {
@@ -238,6 +241,23 @@ async fn run(seed: u64) {
     assert!(kept.is_sorted_by(|one, next| one < next), "seed {seed}: {kept:?}");
     assert!(stored.iter().all(|entry| kept.contains(entry)), "seed {seed}: {stored:?}, {kept:?}");
     assert_eq!(read(&book(&client, "fax").await).await, [41], "seed {seed}");
+    eventually(async || alarms.iter().all(|key| rings(key) > 0)).await;
+    assert!(alarms.iter().all(|key| rings(key) == 1), "seed {seed}");
+}
+
+/// Sets timers and reminders that are due during the changes, and returns their keys.
+async fn set_alarms(client: &Node, seed: u64) -> Vec<String> {
+    let mut rng = fastrand::Rng::with_seed(seed);
+    let keys = Vec::from_iter((0..12).map(|number| format!("{number} of seed {seed}")));
+    for key in &keys {
+        let (alarm, delay) = (client.keyed::<Alarm>(key), Duration::from_millis(rng.u64(..3_000)));
+        if rng.bool() {
+            alarm.set_timer(delay).timeout(PATIENCE).await.unwrap();
+        } else {
+            assert_eq!(alarm.set_reminder("once", delay).timeout(PATIENCE).await, Ok(true));
+        }
+    }
+    keys
 }
 
 /// Stores entries between panics and outages of the database, and returns those that were acknowledged.

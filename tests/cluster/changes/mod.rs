@@ -5,10 +5,15 @@ mod check;
 #[cfg(feature = "cli")]
 mod commands;
 mod ends;
+mod full_keys;
 mod giving_up;
 mod joins;
+mod key_options;
 mod keys;
 mod ledger;
+mod luggage;
+mod reminders;
+mod renames;
 mod schedules;
 mod specs;
 mod values;

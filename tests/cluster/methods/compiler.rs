@@ -18,6 +18,11 @@ fn a_type_that_does_not_fit_is_reported_at_its_line() {
     check("threads.rs");
 }
 
+#[test]
+fn a_state_that_cannot_be_read_gets_a_warning() {
+    check("warnings.rs");
+}
+
 fn check(name: &str) {
     let program =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/methods/mistakes").join(name);

@@ -1,19 +1,17 @@
-//! The traits `Actor` and `Kind`: how the actor starts, is saved and stops.
+//! The trait `Actor`: how the actor starts, is saved and stops.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote, quote_spanned};
 use syn::spanned::Spanned;
 
-use super::{dispatch, local};
-use crate::parse::{Actor, Function, State};
+use super::{dispatch, kind, local};
+use crate::parse::{Actor, Function, Parameter, State};
 
 pub(super) fn expand(actor: &Actor) -> TokenStream {
     let (ty, message) = (&actor.ty, actor.message());
     let (start, handle) = (start(actor), dispatch::handle(actor));
     let (saved_state, stop) = (saved_state(actor), actor.on_stop.as_ref().map(stop));
-    let kind = actor.options.kind.as_ref().map(|name| {
-        quote_spanned!(name.span()=> impl ::mobula::actors::Kind for #ty { const NAME: &'static str = #name; })
-    });
+    let (internal, kind) = (internal_messages(actor), kind::expand(actor));
     quote! {
         #[allow(unused_imports, unused_mut, unused_variables, unreachable_code, clippy::all)]
         const _: () = {
@@ -25,6 +23,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
                 #handle
                 #saved_state
                 #stop
+                #internal
             }
 
             #kind
@@ -111,11 +110,33 @@ fn stop(hook: &Function) -> TokenStream {
     let receiver = if hook.consumes { quote!(self,) } else { quote!(&mut self,) };
     let names = hook.arguments().map(|argument| &argument.name);
     let (call, output) = (hook.call(&receiver), quote_spanned!(hook.output.span()=> ()));
+    let signature = if hook.parameters.iter().any(|it| matches!(it, Parameter::Context)) {
+        let ctx = local("ctx");
+        quote!(stop_with_context(mut self, #exit: &::mobula::actors::Exit, #ctx: &mut ::mobula::actors::Context<Self>))
+    } else {
+        quote!(stop(mut self, #exit: &::mobula::actors::Exit))
+    };
     quote! {
         #(#cfgs)*
-        async fn stop(mut self, #exit: &::mobula::actors::Exit) {
+        async fn #signature {
             #(let #names = ::core::clone::Clone::clone(#exit);)*
             let _: #output = #call;
         }
     }
+}
+
+/// Names the messages that cannot follow the actor to another node.
+fn internal_messages(actor: &Actor) -> Option<TokenStream> {
+    let (ty, message) = (actor.message(), local("message"));
+    let arms = Vec::from_iter(actor.methods.iter().filter(|it| it.is_internal).map(|method| {
+        let (cfgs, variant) = (&method.function.cfgs, &method.variant);
+        quote!(#(#cfgs)* #ty::#variant { .. } => true,)
+    }));
+    (actor.options.kind.is_some() && !arms.is_empty()).then(|| {
+        quote! {
+            fn stays_on_its_node(#message: &#ty) -> bool {
+                match #message { #(#arms)* #[allow(unreachable_patterns)] _ => false }
+            }
+        }
+    })
 }

@@ -21,8 +21,14 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             #[serde(crate = "::mobula::actors::expansion::serde")]
         }
     });
-    let protocol =
-        actor.options.protocol.as_ref().map(|name| quote!(::mobula::protocol!(#message = #name);));
+    let protocol = actor.options.protocol.as_ref().map(|name| {
+        quote! {
+            impl ::mobula::actors::Protocol for #message {
+                const NAME: &'static str = #name;
+                const HAS_METHODS: bool = true;
+            }
+        }
+    });
 
     quote! {
         #[doc = #doc]

@@ -1,6 +1,6 @@
 //! The attributes on methods and parameters that the macro reads, and that the compiler must not see.
 
-use syn::{Attribute, Error, Expr, FnArg, ImplItemFn, Result};
+use syn::{Attribute, Error, Expr, FnArg, ImplItemFn, LitStr, Result, Token};
 
 #[derive(Default)]
 pub(super) struct Marks {
@@ -65,6 +65,25 @@ impl Marks {
             .chain(&self.stored)
             .chain(self.of_the_wire())
             .try_for_each(|mark| Err(Error::new_spanned(mark, why)))
+    }
+
+    /// Removes the attributes of serde from the parameters. Only those that concern names are possible, since the
+    /// arguments of `new` are also written as a tuple.
+    pub(super) fn accept_aliases_and_defaults(&mut self) -> Result<()> {
+        for attribute in self.parameters.iter_mut().flat_map(|marks| marks.serde.drain(..)) {
+            attribute.parse_nested_meta(|option| {
+                if !option.path.is_ident("alias") && !option.path.is_ident("default") {
+                    return Err(
+                        option.error("an argument of `new` takes only `alias` and `default`")
+                    );
+                }
+                if option.input.peek(Token![=]) {
+                    option.value()?.parse::<LitStr>()?;
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
     }
 
     /// Returns the marks that only matter to a message that is serialised.

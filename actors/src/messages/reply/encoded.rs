@@ -29,6 +29,13 @@ enum EncodedReply {
 /// A call whose reply has arrived. Most belong to the sending node, whose id is omitted.
 type ReceivedCall = (Option<NodeId>, u64);
 
+enum Received {
+    Remote(Arc<RemoteReply>),
+    Unwanted,
+    /// It was in a checkpoint, and its caller has gone with the run that took that.
+    Stored,
+}
+
 impl Leaving<'_> {
     fn encoded(self) -> Result<EncodedReply, Cow<'static, str>> {
         let is_detached = matches!(&self, Self::Local(call, _) if call.state().is_detached());
@@ -60,20 +67,22 @@ impl<T: Wire> Reply<T> {
             if is_erased::<D>() { encode_answer::<T, true> } else { encode_answer::<T, false> }
         };
         match received(call, encode) {
-            Ok(remote) => Ok(Self(remote.map_or(Side::Unwanted, Side::Remote))),
+            Ok(Received::Remote(remote)) => Ok(Self(Side::Remote(remote))),
+            Ok(Received::Unwanted) => Ok(Self(Side::Unwanted)),
+            Ok(Received::Stored) => Ok(Self(Side::Spent)),
             Err(why) => detached::reply().ok_or_else(|| de::Error::custom(why)),
         }
     }
 }
 
-/// Returns `None` for an unwanted reply.
-fn received(
-    call: &ReceivedCall,
-    encode: EncodeAnswer,
-) -> Result<Option<Arc<RemoteReply>>, &'static str> {
+fn received(call: &ReceivedCall, encode: EncodeAnswer) -> Result<Received, &'static str> {
     with_decoding(|context| {
         let call = CallId { origin: call.0.unwrap_or(context.from), number: call.1 };
-        Ok((call.number != UNWANTED).then(|| RemoteReply::new(context, call, encode)))
+        Ok(match call.number {
+            UNWANTED if context.is_stored => Received::Stored,
+            UNWANTED => Received::Unwanted,
+            _ => Received::Remote(RemoteReply::new(context, call, encode)),
+        })
     })
 }
 

@@ -162,6 +162,10 @@ impl Leaving<'_> {
 
     /// Registers the reply for sending, and returns its call number.
     pub(super) fn register(self, context: &mut EncodeContext<'_>) -> Result<CallId, Why> {
+        if context.mode.is_checkpoint {
+            // Its caller gets an error when this run ends, so the next one finds nobody waiting.
+            return Ok(CallId { origin: context.carrier.node(), number: UNWANTED });
+        }
         if context.mode.is_stored {
             return Err(Why::Incompatible(
                 "a reply cannot be stored: give it `#[serde(skip)]`".into(),
@@ -252,7 +256,7 @@ fn pass_answer<T: Wire, const IS_COLD: bool>(
     remote: &RemoteReply,
 ) -> Result<(), CallError> {
     let mut value = None::<T>;
-    answer.decode(if IS_COLD { Place::cold(&mut value) } else { Place::Hot(&mut value) })?;
+    answer.decode(if IS_COLD { Place::cold(&mut value) } else { Place::hot(&mut value) })?;
     if let Some(value) = &value {
         remote.answer(value);
     }
@@ -292,7 +296,7 @@ impl<T: Wire> Answer for CallSlot<T> {
     fn answer(&self, carrier: &Arc<dyn Carrier>, from: NodeId, head: &[u8], payloads: Payloads) {
         let mut value = None;
         let decoded =
-            EncodedAnswer { carrier, from, head, payloads }.decode(Place::Hot(&mut value));
+            EncodedAnswer { carrier, from, head, payloads }.decode(Place::hot(&mut value));
         if let Some(outcome) = decoded.map(|()| value).transpose() {
             super::complete(self, outcome);
         }

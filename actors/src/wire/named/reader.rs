@@ -2,25 +2,41 @@
 
 use smallvec::SmallVec;
 
-use super::renames::check_renames;
-use super::{Item, SKIPPED, malformed, walk};
+use super::losses::{Rewrite, check_losses};
+use super::renames::{check_renames, lost_entry};
+use super::{DEPTH_MAX, Item, SKIPPED, malformed, walk};
+use crate::wire::aliases::Aliases;
 use crate::wire::erased::{Asked, Decode, Error, Source, Token};
 use crate::wire::shape::{Shape, shown};
 use crate::wire::trace::{ACTOR_REF, PAYLOAD, REPLY};
 
-/// The maximum number of values within each other, which bounds the stack of the type's code.
-const DEPTH_MAX: usize = 512;
+/// What a reader can find out about the type that it reads for. Most values need none of it.
+#[derive(Clone, Copy)]
+pub(crate) struct Target<'s> {
+    pub(crate) shape: &'s dyn Fn() -> Shape,
+    /// Without it, the parts that serde buffers are not checked.
+    pub(crate) rewrite: Option<&'s Rewrite<'s>>,
+    /// The other names that the writer knows.
+    pub(crate) aliases: &'s Aliases,
+}
 
-/// Reads a value that must take up all bytes. `shape` returns that of its type, which is rarely needed.
-/// Returns the places of the fields that were left out, because the type does not have them.
+/// The name of a field or a variant in a value.
+pub(crate) struct Label<'de> {
+    pub(crate) name: &'de str,
+    /// Its position in the bytes.
+    pub(crate) at: usize,
+    /// All names that its struct or enum takes.
+    pub(crate) among: &'static [&'static str],
+}
+
+/// Reads a value that must take up all bytes. Returns the places of the fields that were left out, because the
+/// type does not have them.
 pub(crate) fn read(
     bytes: &[u8],
     value: &mut dyn Decode,
-    shape: &dyn Fn() -> Shape,
+    target: Target<'_>,
 ) -> Result<Vec<String>, String> {
-    let (open, failed_at, left_out) = Default::default();
-    let mut reader =
-        Reader { rest: bytes, run: &[], identifier: None, open, failed_at, left_out, shape };
+    let mut reader = Reader::new(bytes, target);
     match (value.decode_from(&mut reader), reader.failed_at) {
         (Ok(()), _) => Ok(reader.left_out),
         (Err(error), Some(place)) if !place.is_empty() => Err(format!("{place}: {error}")),
@@ -28,8 +44,21 @@ pub(crate) fn read(
     }
 }
 
+/// Reads a value, and returns the names in it.
+pub(crate) fn labels<'de>(
+    bytes: &'de [u8],
+    value: &mut dyn Decode,
+    target: Target<'_>,
+) -> Vec<Label<'de>> {
+    let mut reader = Reader { labels: Some(Vec::new()), ..Reader::new(bytes, target) };
+    value.decode_from(&mut reader).ok().and(reader.labels).unwrap_or_default()
+}
+
 struct Reader<'de, 's> {
+    bytes: &'de [u8],
     rest: &'de [u8],
+    /// The position of the latest item.
+    item_at: usize,
     /// The elements that come before `rest`.
     run: &'de [u8],
     /// The name or number of a variant, until its enum has asked for it.
@@ -39,7 +68,10 @@ struct Reader<'de, 's> {
     /// Where the first value was refused.
     failed_at: Option<String>,
     left_out: Vec<String>,
-    shape: &'s dyn Fn() -> Shape,
+    labels: Option<Vec<Label<'de>>>,
+    /// The type has taken a part without saying what it expects there.
+    has_unchecked_part: bool,
+    target: Target<'s>,
 }
 
 #[derive(Default)]
@@ -59,7 +91,23 @@ struct Open<'de> {
     has_unknown_field: bool,
 }
 
-impl<'de> Reader<'de, '_> {
+impl<'de, 's> Reader<'de, 's> {
+    fn new(bytes: &'de [u8], target: Target<'s>) -> Self {
+        Self {
+            bytes,
+            rest: bytes,
+            item_at: 0,
+            run: &[],
+            identifier: None,
+            open: SmallVec::new(),
+            failed_at: None,
+            left_out: Vec::new(),
+            labels: None,
+            has_unchecked_part: false,
+            target,
+        }
+    }
+
     fn token(&mut self, asked: Asked) -> Result<Token<'de>, Error> {
         let before = (self.rest, self.run);
         let mut item = self.item()?;
@@ -134,13 +182,13 @@ impl<'de> Reader<'de, '_> {
     }
 
     fn variant(&mut self, asked: Asked, number: u32, open: Open<'de>) -> Result<Token<'de>, Error> {
-        let name = Token::Text(open.label);
-        if let Asked::Enum(..) = asked {
+        if let Asked::Enum(_, variants) = asked {
+            let name = Token::Text(self.known_name(open.label, variants));
             self.identifier = Some(if open.label.is_empty() { Token::U32(number) } else { name });
             return self.begin(open, Token::Inner);
         }
         // A type that takes anything sees a variant as it would in JSON.
-        let mut behind = self.rest;
+        let (name, mut behind) = (Token::Text(open.label), self.rest);
         if let Item::Value("unit", _) = Item::take(&mut behind)? {
             self.rest = behind;
             return Ok(name);
@@ -150,6 +198,8 @@ impl<'de> Reader<'de, '_> {
     }
 
     fn field(&mut self, label: &'de str) -> Token<'de> {
+        let fields = self.open.last().and_then(|open| open.fields);
+        let label = fields.map_or(label, |fields| self.known_name(label, fields));
         if let Some(open) = self.open.last_mut() {
             open.label = label;
             open.has_unknown_field |= open.is_at_unknown_field();
@@ -157,8 +207,19 @@ impl<'de> Reader<'de, '_> {
         Token::Text(label)
     }
 
+    /// Returns the name by which a type that takes those `among` knows a field or a variant.
+    fn known_name(&mut self, name: &'de str, among: &'static [&'static str]) -> &'de str {
+        if let Some(labels) = &mut self.labels {
+            labels.push(Label { name, at: self.item_at, among });
+        }
+        self.target.aliases.known_name(name, among)
+    }
+
     /// Skips the value of a field that the type does not have.
     fn leave_out(&mut self) -> Result<Token<'de>, Error> {
+        if let Some(Open { written: None, label, .. }) = self.open.last() {
+            return Err(lost_entry(label));
+        }
         self.left_out.push(self.place());
         walk(&mut self.rest, &mut |item, _| match item {
             Item::Attachment => Err(Error::new(
@@ -174,6 +235,7 @@ impl<'de> Reader<'de, '_> {
             if let Some(byte) = self.run.split_off_first() {
                 return Ok(Item::Value("u8", Token::U8(*byte)));
             }
+            self.item_at = self.bytes.len() - self.rest.len();
             match Item::take(&mut self.rest)? {
                 Item::Run(run) => self.run = run,
                 item => return Ok(item),
@@ -201,7 +263,7 @@ impl<'de> Reader<'de, '_> {
                 fields: Some(fields),
                 count,
                 ..
-            }) => check_renames(written, count / 2, fields, self.shape),
+            }) => check_renames(written, count / 2, fields, self.target),
             _ => Ok(()),
         }
     }
@@ -241,7 +303,11 @@ impl<'de> Source<'de> for Reader<'de, '_> {
         }
         let is_name_of_field =
             open.is_some_and(|open| open.fields.is_some() && open.taken % 2 == 1);
+        let is_in_map = open.is_some_and(|open| open.written.is_none());
+        self.has_unchecked_part |= matches!(asked, Asked::Any);
         match self.token(asked)? {
+            // The keys of a map are its fields, if a struct reads it.
+            Token::Text(key) if is_name_of_field && is_in_map => Ok(self.field(key)),
             token @ Token::Text(_) => Ok(token),
             // The struct would take a number for the position of a field.
             _ if is_name_of_field => Err(Error::new("it is a map, and its reader takes a struct")),
@@ -255,7 +321,7 @@ impl<'de> Source<'de> for Reader<'de, '_> {
 
     fn advance(&mut self) -> bool {
         let Some(open) = self.open.last_mut() else { return false };
-        if open.written.is_some() && open.taken % 2 == 0 {
+        if (open.written.is_some() || open.fields.is_some()) && open.taken % 2 == 0 {
             open.label = "";
             while open.taken < open.count
                 && self.rest.first() == Some(&SKIPPED)
@@ -288,7 +354,11 @@ impl<'de> Source<'de> for Reader<'de, '_> {
         if self.failed_at.is_some() || !self.run.is_empty() {
             return Err(malformed());
         }
-        Error::unless_empty(self.rest)
+        Error::unless_empty(self.rest)?;
+        match self.target.rewrite.filter(|_| self.has_unchecked_part) {
+            Some(rewrite) => check_losses(self.bytes, rewrite),
+            None => Ok(()),
+        }
     }
 }
 

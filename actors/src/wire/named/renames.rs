@@ -2,19 +2,20 @@
 //!
 //! Serde ignores a field that it does not know, and gives a missing one its default. A renamed field would
 //! therefore lose its value without an error. Names cannot tell the two cases apart, so a struct is refused
-//! if a field that it lacks could hold the value of one that it ignores.
+//! if a field that it lacks could hold the value of one that it ignores, or if it finds none of its fields. This
+//! needs no `Serialize`, unlike `losses`, which does the same where serde hides the fields.
 
-use super::{Item, malformed, walk};
+use super::{Item, Target, malformed, walk};
 use crate::wire::erased::Error;
-use crate::wire::shape::{Node, Shape, What, shown};
+use crate::wire::shape::{Node, What, shown};
 
 /// Checks the `count` fields at the start of `rest` for a struct that has `fields`.
 #[cold]
 pub(super) fn check_renames(
     mut rest: &[u8],
     count: usize,
-    fields: &[&str],
-    shape: &dyn Fn() -> Shape,
+    fields: &'static [&'static str],
+    target: Target<'_>,
 ) -> Result<(), Error> {
     let (mut missing, mut ignored) = (fields.to_vec(), Vec::new());
     for _ in 0..count {
@@ -22,6 +23,7 @@ pub(super) fn check_renames(
         let (Item::Field(name) | Item::Skipped(name)) = Item::take(&mut value)? else {
             return Err(malformed());
         };
+        let name = target.aliases.known_name(name, fields);
         missing.retain(|field| *field != name);
         walk(&mut rest, &mut |_, _| Ok(()))?;
         if !fields.contains(&name) && value.len() > rest.len() {
@@ -31,18 +33,31 @@ pub(super) fn check_renames(
     if missing.is_empty() {
         return Ok(());
     }
-    let shape = shape();
+    let (shape, is_unrelated) = ((target.shape)(), missing.len() == fields.len());
     for (old, value) in ignored {
         let is_like = |new: &&&str| shape.field(fields, new).is_none_or(|it| could_hold(it, value));
-        if let Some(new) = missing.iter().find(is_like) {
-            let old = shown(old);
-            return Err(Error::new(&format!(
-                "it was written with the field `{old}`, and its reader has `{new}` instead: if the \
-                 field was renamed, add `#[serde(alias = \"{old}\")]`; otherwise keep `{old}` for now"
-            )));
+        if let Some(new) = missing.iter().find(|new| is_unrelated || is_like(new)) {
+            return Err(refusal(old, new));
         }
     }
     Ok(())
+}
+
+pub(super) fn refusal(old: &str, new: &str) -> Error {
+    let (old, new) = (shown(old), shown(new));
+    Error::new(&format!(
+        "it was written with the field `{old}`, and its reader has `{new}` instead: if the \
+         field was renamed, add `#[serde(alias = \"{old}\")]`; otherwise keep `{old}` for now"
+    ))
+}
+
+/// The entries of a map are data, so a struct must not ignore them as it does the fields of an earlier version.
+pub(super) fn lost_entry(key: &str) -> Error {
+    Error::new(&format!(
+        "it was written as a map, and its reader has no field for the entry `{}`: keep the map, or \
+         convert it with `#[serde(from = ..)]`",
+        shown(key)
+    ))
 }
 
 /// Whether the type whose nodes come first is of the same sort as the value that comes first.
@@ -72,7 +87,7 @@ fn could_hold(mut nodes: &[Node], mut value: &[u8]) -> bool {
     }
 }
 
-fn sort(name: &str) -> &str {
+pub(super) fn sort(name: &str) -> &str {
     match name {
         "unit" | "bool" | "bytes" => name,
         "text" | "char" => "text",

@@ -1,10 +1,13 @@
 //! Generated pairs of an old and a new type.
 
+mod conversions;
+mod forms;
 mod types;
 
 use proptest::prelude::Rng as _;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 
+use self::forms::Form;
 use self::types::{Dynamic, Field, Type, Value};
 use super::*;
 use crate::engine::Engine;
@@ -37,18 +40,31 @@ impl Generator {
     }
 
     fn a_type(&mut self, depth: usize) -> Type {
-        match self.below(if depth == 0 { 6 } else { 14 }) {
+        match self.below(if depth == 0 { 8 } else { 22 }) {
             0 => Type::Bool,
             1 => Type::U8,
             2 => Type::U64,
             3 => Type::I16,
             4 => Type::I64,
             5 => Type::Text,
-            6 => Type::Option(Box::new(self.a_type(depth - 1))),
-            7 => Type::List(Box::new(self.a_type(depth - 1))),
-            8 => Type::Tuple((0..2).map(|_| self.a_type(depth - 1)).collect()),
-            9 | 10 => Type::Enum(self.fields(depth - 1)),
-            _ => Type::Struct(self.fields(depth - 1)),
+            6 => Type::F32,
+            7 => Type::F64,
+            8 => Type::Option(Box::new(self.a_type(depth - 1))),
+            9 => Type::List(Box::new(self.a_type(depth - 1))),
+            10 => Type::Map(Box::new(self.a_type(depth - 1))),
+            11 => Type::Tuple((0..2).map(|_| self.a_type(depth - 1)).collect()),
+            12 | 13 => Type::Enum(self.fields(depth - 1)),
+            _ => {
+                let fields = self.fields(depth - 1);
+                self.in_any_form(fields)
+            }
+        }
+    }
+
+    fn in_any_form(&mut self, fields: Vec<Field>) -> Type {
+        match Form::ALL.get(self.below(7)) {
+            Some(form) => Type::Within(*form, fields),
+            None => Type::Struct(fields),
         }
     }
 
@@ -59,6 +75,11 @@ impl Generator {
             Type::U64 => number(0, u64::MAX.into()),
             Type::I16 => number(i16::MIN.into(), i16::MAX.into()),
             Type::I64 => number(i64::MIN.into(), i64::MAX.into()),
+            Type::F32 => Value::Float([0.5, 0.1_f32][self.below(2)].into()),
+            Type::F64 => Value::Float([0.5, 0.1, 1e300][self.below(3)]),
+            Type::Map(inner) => Value::Struct(
+                ["x", "y"][..self.below(3)].iter().map(|key| (*key, self.a_value(inner))).collect(),
+            ),
             Type::Bool => Value::Bool(self.below(2) == 0),
             Type::Text => Value::Text(["", "a", "101"][self.below(3)].into()),
             Type::Option(_) if self.below(3) == 0 => Value::None,
@@ -69,7 +90,7 @@ impl Generator {
             Type::Tuple(parts) => {
                 Value::List(parts.iter().map(|part| self.a_value(part)).collect())
             }
-            Type::Struct(fields) => {
+            Type::Struct(fields) | Type::Within(_, fields) => {
                 Value::Struct(fields.iter().map(|it| (it.name, self.a_value(&it.of))).collect())
             }
             Type::Enum(variants) => {
@@ -81,12 +102,22 @@ impl Generator {
 
     /// Changes one place of a type.
     fn edit(&mut self, edited: &mut Type) -> Edit {
-        let (choice, is_enum) = (self.below(9), matches!(edited, Type::Enum(_)));
+        let (choice, is_enum) = (self.below(10), matches!(edited, Type::Enum(_)));
         match edited {
-            Type::Option(inner) | Type::List(inner) if choice < 7 => return self.edit(inner),
+            Type::Option(inner) | Type::List(inner) | Type::Map(inner) if choice < 7 => {
+                return self.edit(inner);
+            }
+            Type::Map(inner) if choice == 7 => {
+                let of = Type::Map(inner.clone());
+                *edited = self.in_any_form(vec![Field { name: "f", of, has_default: true }]);
+            }
+            Type::Struct(fields) | Type::Within(_, fields) if choice == 7 => {
+                fields.iter_mut().for_each(|field| field.has_default = true);
+                *edited = self.in_any_form(std::mem::take(fields));
+            }
             Type::Tuple(parts) if choice < 6 => return self.edit(&mut parts[choice % 2]),
             Type::Tuple(parts) if choice == 6 => parts.push(self.a_type(0)),
-            Type::Struct(fields) | Type::Enum(fields) if choice < 8 => {
+            Type::Struct(fields) | Type::Within(_, fields) | Type::Enum(fields) if choice < 8 => {
                 let at = self.below(fields.len());
                 match choice {
                     0 => fields.rotate_left(1),
@@ -123,9 +154,20 @@ fn is_same(written: &Value, read: &Value) -> bool {
         (Value::Variant(name, written), Value::Variant(other, read)) => {
             name == other && is_same(written, read)
         }
+        (Value::Number(written), Value::Float(read)) => *written == *read as i128,
+        // In its buffers, serde takes a tuple for a struct, and a variant for a map with one entry.
+        (Value::List(written), Value::Struct(read)) => {
+            written.iter().zip(read.values()).all(|(one, other)| is_same(one, other))
+        }
+        (Value::Variant(name, written), Value::Struct(read)) => {
+            read.get(name).is_some_and(|read| is_same(written, read))
+        }
+        (Value::Struct(written), Value::Variant(name, read)) => {
+            written.len() == 1 && written.get(name).is_some_and(|written| is_same(written, read))
+        }
         (Value::Struct(written), Value::Struct(read)) => {
-            let is_renamed =
-                written.iter().any(|(name, _)| !read.contains_key(name)) && read.contains_key("f");
+            let lost = written.keys().filter(|name| !read.contains_key(*name)).count();
+            let is_renamed = lost > 0 && (read.contains_key("f") || lost == written.len());
             !is_renamed
                 && written
                     .iter()
@@ -150,18 +192,13 @@ async fn a_value_of_an_old_type_is_read_as_it_was_written_or_refused() {
         let written = Dynamic(value.clone());
         let (named, positional, fingerprint) = old.stands_for_dynamic(|| {
             let fingerprint = Analysis::of::<Dynamic>(&engine()).fingerprint;
-            (
-                stored::encode_state(&&written).unwrap(),
-                postcard::to_allocvec(&written).unwrap(),
-                fingerprint,
-            )
+            (stored::encode_state(&&written).unwrap(), postcard::to_allocvec(&written), fingerprint)
         });
-        assert_eq!(
-            to_positional(stored::names(&named).unwrap()).as_ref(),
-            Ok(&positional),
-            "{}",
-            context()
-        );
+        // Postcard cannot write a flattened struct.
+        if let Ok(positional) = &positional {
+            let converted = to_positional(stored::names(&named).unwrap());
+            assert_eq!(converted.as_ref(), Ok(positional), "{}", context());
+        }
         new.stands_for_dynamic(|| {
             let mut read = None::<Dynamic>;
             match stored::decode_state(&engine(), Place::cold(&mut read), &named) {
@@ -169,7 +206,10 @@ async fn a_value_of_an_old_type_is_read_as_it_was_written_or_refused() {
                     assert!(is_same(&value, &read.as_ref().unwrap().0), "{}: {read:?}", context())
                 }
                 Err(why) => {
-                    assert!(edit != Edit::Harmless, "{}: {why}", context());
+                    // Serde's buffers have no word for `Some(None)`.
+                    let is_unreadable = format!("{value:?}").contains("Some(None)")
+                        || format!("{value:?}").contains("Some(Some");
+                    assert!(edit != Edit::Harmless || is_unreadable, "{}: {why}", context());
                     refused += 1;
                 }
             }
@@ -177,7 +217,7 @@ async fn a_value_of_an_old_type_is_read_as_it_was_written_or_refused() {
                 && Analysis::of::<Dynamic>(&engine()).fingerprint == fingerprint
             {
                 assert_eq!(
-                    postcard::from_bytes::<Dynamic>(&positional).unwrap().0,
+                    postcard::from_bytes::<Dynamic>(&positional.unwrap()).unwrap().0,
                     value,
                     "{}",
                     context()

@@ -76,10 +76,16 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
         // A home needs no right to end what it has started.
         (&["End", "Drain"], Handler(End), DestroysState),
         (&["Release", "Renew", "Retire", "Forward"], Anybody, Ordinary),
-        (&["Waited"], Right(Message), Ordinary),
+        (&["Waited", "WaitedWithAliases"], Right(Message), Ordinary),
         (&["Groups"], Right(Name), Ordinary),
+        (&["State"], Right(Checkpoint), Ordinary),
     ]),
-    ("mobula.keys/1", &[(&["Settle", "Leaving", "List"], Anybody, Ordinary)]),
+    ("mobula.keys/1", &[
+        (&["Settle", "Leaving", "List", "Full"], Anybody, Ordinary),
+        (&["Room"], Right(Message), Ordinary),
+        (&["Keys", "State"], Right(Checkpoint), Ordinary),
+        (&["Kill"], Right(End), DestroysState),
+    ]),
     ("mobula.loans/1", &[
         (&["Read", "Add"], Secret, Ordinary),
         (&["Write"], Secret, DestroysState),

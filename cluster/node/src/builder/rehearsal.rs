@@ -16,12 +16,15 @@ use super::NodeBuilder;
 use crate::Node;
 use crate::check::{Description, Direction, Effect, Finding, Outline, Rehearsal};
 use crate::error::NodeError;
+use crate::topics::types::{Analyse, ON_OPEN};
 use crate::trees::stored_spec::StoredSpec;
 
 /// How long a program may go on without declaring another tree.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
 static REHEARSING: OnceLock<(PathBuf, Mutex<Rehearsal>)> = OnceLock::new();
+/// The types of this program so far, and those of the running nodes.
+static TYPES: OnceLock<(Mutex<Description>, Vec<Outline>)> = OnceLock::new();
 
 impl NodeBuilder {
     /// Under `mobula check`, compares this node with the running ones, and returns one that does nothing.
@@ -40,6 +43,8 @@ impl NodeBuilder {
             rehearsal.findings.extend(self.extensions.findings(&own.facts_of(outline)).await);
         }
         if REHEARSING.set((directory, Mutex::new(rehearsal))).is_ok() {
+            TYPES.get_or_init(|| (Mutex::new(own), running));
+            ON_OPEN.get_or_init(|| open_topic);
             report(|_| ());
             std::thread::Builder::new().spawn(end_when_quiet)?;
         }
@@ -58,6 +63,20 @@ impl Node {
         report(|rehearsal| rehearsal.trees.push((name.to_owned(), stored.encode().into())));
         Err(SuperviseError::Exists { name: name.to_owned(), node: cluster.peers.id })
     }
+}
+
+/// Compares the type of a topic as well.
+fn open_topic(name: &str, analyse: Analyse) {
+    let Some((own, running)) = TYPES.get() else { return };
+    let mut own = own.lock();
+    own.topic(name, analyse);
+    let findings = running.iter().flat_map(|outline| own.read(outline, Direction::OldToNew));
+    let (findings, outline) = (Vec::from_iter(findings), own.outline());
+    report(|rehearsal| {
+        rehearsal.outline = outline;
+        rehearsal.findings.retain(|known| !findings.contains(known));
+        rehearsal.findings.extend(findings);
+    });
 }
 
 /// Under `mobula check`, ends the process, since the program wants to start an actor.

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mobula_actors::wire::named::outermost_variant;
 use serde::{Deserialize, Serialize};
 
-use super::{Described, Description, Effect, Finding, Part};
+use super::{Described, Description, Effect, Finding, Part, TOPIC, new_of};
 
 /// The number of findings that are kept of one type.
 const FINDINGS_MAX: usize = 10;
@@ -58,16 +59,18 @@ impl Rehearsal {
 
 impl Description {
     pub(crate) fn outline(&self) -> Outline {
-        let samples =
-            |((subject, part), Described { protocol, analysis }): (&(String, Part), &Described)| {
-                Samples {
-                    subject: subject.clone(),
-                    part: *part,
-                    protocol: (*protocol).to_owned(),
-                    values: analysis.values(&self.engine),
-                    answers: analysis.answers(&self.engine),
-                }
-            };
+        let samples = |((subject, part), Described { protocol, analysis, .. }): (
+            &(String, Part),
+            &Described,
+        )| {
+            Samples {
+                subject: subject.clone(),
+                part: *part,
+                protocol: (*protocol).to_owned(),
+                values: analysis.values(&self.engine),
+                answers: analysis.answers(&self.engine),
+            }
+        };
         Outline { types: self.types.iter().map(samples).collect(), facts: self.facts.clone() }
     }
 
@@ -80,9 +83,17 @@ impl Description {
     pub(crate) fn read(&self, other: &Outline, direction: Direction) -> Vec<Finding> {
         let has = |subject: &String| self.types.keys().any(|(own, _)| own == subject);
         // The nodes of another program in the same cluster are not being replaced.
-        let is_related = other.types.iter().any(|theirs| has(&theirs.subject));
+        let is_related =
+            other.types.iter().any(|it| has(&it.subject) && !it.subject.starts_with(TOPIC));
         let mut findings = BTreeSet::new();
+        let has_names = |kind: &str| {
+            let named = new_of(kind);
+            has(&named) && other.types.iter().any(|theirs| theirs.subject == named)
+        };
         for theirs in &other.types {
+            if theirs.part == Part::Arguments && has_names(&theirs.subject) {
+                continue;
+            }
             match self.types.get(&(theirs.subject.clone(), theirs.part)) {
                 Some(own) => findings
                     .extend(self.read_type(own, theirs, direction).into_iter().take(FINDINGS_MAX)),
@@ -92,7 +103,27 @@ impl Description {
                 None => {}
             }
         }
+        if direction == Direction::NewToOld && is_related {
+            findings.extend(self.topics_missing_from(other));
+        }
         findings.into_iter().collect()
+    }
+
+    /// A topic has a type only where it is opened, and a rehearsal starts no actor that might do so.
+    fn topics_missing_from(&self, new: &Outline) -> Option<Finding> {
+        let subjects = self.types.keys().map(|(subject, _)| subject);
+        let missing = subjects.filter(|it| new.types.iter().all(|theirs| theirs.subject != **it));
+        let names =
+            Vec::from_iter(missing.filter_map(|it| it.strip_prefix(TOPIC)).take(FINDINGS_MAX));
+        let text = format!("the new program has not opened {names:?} during the check");
+        (!names.is_empty()).then(|| Finding::new(Effect::Unchecked, "topics", text))
+    }
+
+    /// Whether the other version sends each method of this one under the same name. If not, one that is new to this
+    /// version may be a renamed one, which is called at once.
+    fn has_kept_methods(&self, own: &Described, theirs: &Samples) -> bool {
+        let kept = BTreeSet::from_iter(theirs.values.iter().map(|value| outermost_variant(value)));
+        own.analysis.values(&self.engine).iter().all(|it| kept.contains(&outermost_variant(it)))
     }
 
     fn read_type(
@@ -117,9 +148,13 @@ impl Description {
             return BTreeSet::from([refused("all messages", why)]);
         }
         let is_state = matches!(theirs.part, Part::Checkpoints | Part::Stored);
+        let has_added_methods = direction == Direction::NewToOld
+            && own.has_methods
+            && self.has_kept_methods(own, theirs);
         let mut findings = BTreeSet::new();
         for value in &theirs.values {
             match own.analysis.try_reading(&self.engine, value) {
+                Err(why) if has_added_methods && is_unknown_method(&why) => {}
                 Err(why) => findings.extend([refused("a value", why)]),
                 Ok(ignored) if is_state && direction == Direction::OldToNew => {
                     let lost = |field| {
@@ -142,6 +177,12 @@ impl Description {
     }
 }
 
+/// Whether a message was refused because of its outermost variant.
+fn is_unknown_method(refusal: &str) -> bool {
+    let place = refusal.split_once(": unknown variant").map(|(place, _)| place);
+    place.is_some_and(|place| place.split('.').count() == 2)
+}
+
 impl Samples {
     fn title(&self) -> String {
         let part = match self.part {
@@ -160,7 +201,7 @@ impl Samples {
                 (Effect::Lost, "the new program saves no state for it")
             }
             Part::Stored if is_related => (Effect::Lost, "the new program does not keep it"),
-            Part::Messages if is_related => {
+            Part::Messages if is_related && !self.subject.starts_with(TOPIC) => {
                 (Effect::Changed, "the new program does not receive them")
             }
             _ => return None,

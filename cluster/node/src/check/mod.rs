@@ -10,13 +10,17 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use mobula_actors::spawner::Hosted;
+use mobula_actors::spawner::{Analyses, Hosted};
 use mobula_actors::wire::{Analysis, Wire};
 use mobula_actors::{Engine, Kind, Protocol};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use self::comparison::{Direction, Outline, Rehearsal};
+use crate::topics::types::Analyse;
+
+/// What the subject of a topic begins with.
+const TOPIC: &str = "topic ";
 
 /// The types that one version of a program sends and stores, and facts that its extensions state.
 ///
@@ -87,25 +91,27 @@ struct Described {
     /// Empty for other values than messages.
     protocol: &'static str,
     analysis: Arc<Analysis>,
+    /// They are messages, whose variants are the methods of an actor.
+    has_methods: bool,
 }
 
 impl Description {
     /// Adds the messages that `subject` receives, with their answers.
     pub fn messages<M: Protocol>(&mut self, subject: &str) {
         let analysis = mobula_actors::wire::Schema::of::<M>().analysis(&self.engine);
-        self.add(subject, Part::Messages, M::NAME, analysis);
+        self.add_messages(subject, M::NAME, analysis, M::HAS_METHODS);
     }
 
     /// Adds a type whose values are stored with names, and are lost when no node has `subject` any more.
     pub fn stored<T: Wire>(&mut self, subject: &str) {
-        self.add(subject, Part::Stored, "", Analysis::of::<T>(&self.engine));
+        self.add(subject, Part::Stored, Analysis::of::<T>(&self.engine));
     }
 
     /// Adds the messages and the state of actors that an extension runs and keeps, as keyed actors are.
     pub fn actors<A: Kind>(&mut self, subject: &str) {
         self.messages::<A::Msg>(subject);
         if let Some(state) = Analysis::of_state::<A>(&self.engine) {
-            self.add(subject, Part::Stored, "", state);
+            self.add(subject, Part::Stored, state);
         }
     }
 
@@ -126,17 +132,43 @@ impl Description {
             Self { engine: engine.clone(), types: BTreeMap::new(), facts: BTreeMap::new() };
         // Mobula's own kinds follow its own rules for upgrades.
         for hosted in kinds.filter(|hosted| !hosted.kind.starts_with("mobula.")) {
-            let (messages, arguments, state) = hosted.analyses(engine);
-            all.add(hosted.kind, Part::Messages, hosted.protocol, messages);
-            all.add(hosted.kind, Part::Arguments, "", arguments);
-            state.into_iter().for_each(|state| all.add(hosted.kind, Part::Checkpoints, "", state));
+            let Analyses { messages, has_methods, arguments, named_arguments, state } =
+                hosted.analyses(engine);
+            all.add_messages(hosted.kind, hosted.protocol, messages, has_methods);
+            all.add(hosted.kind, Part::Arguments, arguments);
+            if let Some(arguments) = named_arguments {
+                all.add(&new_of(hosted.kind), Part::Arguments, arguments);
+            }
+            state.into_iter().for_each(|state| all.add(hosted.kind, Part::Checkpoints, state));
         }
         all
     }
 
-    fn add(&mut self, subject: &str, part: Part, protocol: &'static str, analysis: Arc<Analysis>) {
-        self.types.insert((subject.to_owned(), part), Described { protocol, analysis });
+    /// Adds the messages of a topic.
+    pub(crate) fn topic(&mut self, name: &str, analyse: Analyse) {
+        self.add(&format!("{TOPIC}{name}"), Part::Messages, analyse(&self.engine));
     }
+
+    fn add(&mut self, subject: &str, part: Part, analysis: Arc<Analysis>) {
+        let described = Described { protocol: "", analysis, has_methods: false };
+        self.types.insert((subject.to_owned(), part), described);
+    }
+
+    fn add_messages(
+        &mut self,
+        subject: &str,
+        protocol: &'static str,
+        analysis: Arc<Analysis>,
+        has_methods: bool,
+    ) {
+        let described = Described { protocol, analysis, has_methods };
+        self.types.insert((subject.to_owned(), Part::Messages), described);
+    }
+}
+
+/// The subject for the arguments of a kind with their names. The kind itself has them as a tuple, for 0.4.0.
+fn new_of(kind: &str) -> String {
+    format!("`new` of {kind}")
 }
 
 impl Finding {

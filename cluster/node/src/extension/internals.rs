@@ -73,11 +73,14 @@ pub fn hosted(node: &Node, kind: &str) -> Option<Hosted> {
     node.cluster()?.hosting.kinds.get(kind).cloned()
 }
 
-/// Returns encoded arguments in a form that every member can read, which is the one that they have.
+/// Returns encoded arguments in a form that every connected member can read.
 #[doc(hidden)]
 #[must_use]
-pub fn args_for_all(_: &Node, args: Vec<u8>) -> Vec<u8> {
-    args
+pub fn args_for_all(node: &Node, args: Vec<u8>) -> Vec<u8> {
+    match node.cluster() {
+        Some(cluster) => cluster.routing.arguments_for(&cluster.peers.linked(), args),
+        None => args,
+    }
 }
 
 /// Waits until all extensions of the node have started, which they do one after the other. Never

@@ -22,7 +22,7 @@ use futures::future::join_all;
 use mobula_actors::carrier::{ExportedActor, Forwarded};
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::Arrivals;
-use mobula_actors::wire::{self, Schema};
+use mobula_actors::wire::{self, Aliases, Schema};
 use mobula_actors::{CallError, Why};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -187,18 +187,21 @@ impl Hosting {
     ) -> Result<(), CallError> {
         let Move { actor, to, reservation, .. } = order;
         let service = self.peers.module(to).ok_or(CallError::Rejected(Why::Unreachable))?;
-        let hand_over = |Mail { protocol, messages }| async move {
+        let hand_over = |Mail { protocol, messages, aliases }| async move {
             let batch = MailboxBatch { reservation, actor, protocol, messages };
-            let told = service.call(|taken| HostingMsg::Waited { batch, taken });
+            let told = service.call(|taken| match aliases.is_empty() {
+                true => HostingMsg::Waited { batch, taken },
+                false => HostingMsg::WaitedWithAliases { batch, aliases, taken },
+            });
             told.timeout(BATCH_TIMEOUT).await.map(|()| true)
         };
         self.routing.send_mail(to, schema, batch, hand_over).await.map(drop)
     }
 
     /// Stores messages that waited for an actor on its previous node.
-    pub(crate) fn keep_mailbox(&self, from: NodeId, batch: MailboxBatch) {
+    pub(crate) fn keep_mailbox(&self, from: NodeId, batch: MailboxBatch, aliases: Aliases) {
         let MailboxBatch { reservation, actor, protocol, messages } = batch;
-        let received = self.routing.receive_mail(from, Mail { protocol, messages });
+        let received = self.routing.receive_mail(from, Mail { protocol, messages, aliases });
         self.keep(from, (reservation, actor), Some(received), Vec::new());
     }
 

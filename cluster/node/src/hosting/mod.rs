@@ -19,6 +19,7 @@ pub(crate) mod protocol;
 mod reports;
 pub(crate) mod reservation;
 mod runtime_end;
+pub(crate) mod state;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use mobula_actors::demand::{Demand, Place};
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Notice, Order, Watch};
+use mobula_actors::wire::Aliases;
 use mobula_actors::{
     Exit, OnRestart, Payload, Reply, Restart, Settings, SpawnBoxed, SpawnError, protocol,
 };
@@ -18,6 +19,7 @@ use crate::hosting::RunRequest;
 use crate::hosting::forwarding::{MailboxBatch, Move};
 use crate::hosting::position::TreePosition;
 use crate::hosting::reservation::{owner_of, owner_of_key};
+use crate::hosting::state::ActorState;
 use crate::members::peers::origin_of;
 use crate::protocol::NodeProtocol;
 
@@ -60,6 +62,10 @@ pub(crate) enum HostingMsg {
     Groups { reservation: u128, actor: ActorId, groups: Vec<String>, taken: Reply<()> },
     /// Keeps a reservation of the sender from expiring.
     Renew { reservation: u128 },
+    /// Asks a supervised actor for its state.
+    State { actor: ActorId, state: Reply<ActorState> },
+    /// Like `Waited`, for a protocol that has other names for some of its variants or fields.
+    WaitedWithAliases { batch: MailboxBatch, aliases: Aliases, taken: Reply<()> },
 }
 protocol!(HostingMsg = "mobula.hosting/1");
 
@@ -118,6 +124,8 @@ impl NodeProtocol for HostingMsg {
             Self::End { epoch: None, .. }
             | Self::Drain { epoch: None, .. }
             | Self::Waited { .. }
+            | Self::WaitedWithAliases { .. }
+            | Self::State { .. }
             | Self::Groups { .. } => Ok(()),
         }
     }
@@ -150,12 +158,21 @@ impl NodeProtocol for HostingMsg {
                 });
             }
             Self::Waited { batch, taken } => {
-                hosting.keep_mailbox(from, batch);
+                hosting.keep_mailbox(from, batch, Aliases::default());
+                taken.send(());
+            }
+            Self::WaitedWithAliases { batch, aliases, taken } => {
+                hosting.keep_mailbox(from, batch, aliases);
                 taken.send(());
             }
             Self::Groups { reservation, actor, groups, taken } => {
                 hosting.keep(from, (reservation, actor), None, groups);
                 taken.send(());
+            }
+            Self::State { actor, state } => {
+                let control = hosting.peers.engine.control(actor);
+                let show = async move { state.send(ActorState::of(control, None).await) };
+                hosting.peers.system.runtime().spawn_boxed(show);
             }
             Self::Probe { claimant, attainable } => {
                 let granted = hosting.grants_claim(from, &claimant, &[]);

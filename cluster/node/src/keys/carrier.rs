@@ -16,9 +16,10 @@ use serde::Serialize;
 
 use super::directory::Directory;
 use super::routes::Route;
-use super::view::{Shard, View, digest};
-use super::{KEY_BYTES_MAX, VIEW_INTERVAL, WAITING_MAX};
-use crate::{Node, extension};
+use super::view::{Shard, View, hash_of};
+use super::{KEY_BYTES_MAX, VIEW_INTERVAL};
+use crate::Node;
+use crate::routing::Routing;
 
 /// The pause before a refused message is offered again.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
@@ -43,7 +44,7 @@ pub fn check_key(key: &str) -> Result<(), String> {
 /// and by the key.
 #[derive(Clone)]
 pub struct KeyCarrier {
-    node: Arc<dyn Carrier>,
+    node: Arc<Routing>,
     directory: Arc<Directory>,
     key: String,
     hash: u64,
@@ -63,10 +64,10 @@ impl KeyCarrier {
     #[must_use]
     pub fn new(node: &Node, to: &KeyAddress, schema: Option<&'static Schema>) -> Option<Self> {
         Some(Self {
-            node: extension::carrier(node)?,
+            node: node.cluster()?.routing.clone(),
             directory: Directory::of(node, &to.label),
             key: to.key.clone(),
-            hash: digest(&[to.key.as_bytes()]),
+            hash: hash_of(&to.key),
             variant: to.variant,
             schema,
         })
@@ -93,6 +94,9 @@ impl KeyCarrier {
     /// Offers a message to the owner of the key, behind the earlier ones of this node (KR-1).
     fn offer(&self, message: &mut Outgoing, deadline: Option<Instant>) -> Result<(), Why> {
         check_key(&self.key).map_err(Why::Incompatible)?;
+        if self.directory.is_full(self.hash) {
+            return Err(Why::Full);
+        }
         let shard = self.hash as Shard;
         let mut route = self.directory.route(shard);
         let view = self.directory.view();
@@ -122,16 +126,17 @@ impl KeyCarrier {
             return Err(message.ask_for_names());
         }
         let gateway = self.directory.gateway(host);
-        if host == self.node() && self.is_congested(gateway.actor) {
-            return Err(Why::Full);
-        }
         let addressed = self
             .address(view.backup(self.hash as Shard, host), message)
             .map_err(Why::Incompatible)?;
         let bare = std::mem::replace(&mut message.head, addressed);
         message.schema = self.schema;
-        let pushed =
-            self.node.push(&gateway, message, deadline).inspect_err(|_| message.head = bare);
+        // A gateway never moves, so there is no route to look up for the one on this node.
+        let pushed = match host == self.node() {
+            true => self.node.push_here(gateway.actor, message, deadline),
+            false => self.node.push(&gateway, message, deadline),
+        };
+        let pushed = pushed.inspect_err(|_| message.head = bare);
         message.needs_names |= self.schema.is_none();
         pushed
     }
@@ -149,13 +154,6 @@ impl KeyCarrier {
         };
         bytes.extend_from_slice(&message.head);
         Ok(bytes)
-    }
-
-    /// Credit slows down senders on other nodes; this does the same for those on this one.
-    fn is_congested(&self, gateway: ActorId) -> bool {
-        self.engine()
-            .exported(gateway)
-            .is_some_and(|actor| actor.control().backlog() >= WAITING_MAX)
     }
 
     /// Offers a message until it is accepted, without regard to the other messages of this node. It goes
@@ -271,8 +269,10 @@ impl Carrier for KeyCarrier {
         self.node.monitor(to, monitor);
     }
 
-    fn stop(&self, to: &Address, exit: Exit, kill: bool) {
-        self.node.stop(to, exit, kill);
+    fn stop(&self, _: &Address, exit: Exit, _: bool) {
+        if exit == Exit::Killed {
+            self.directory.kill(&self.key);
+        }
     }
 }
 

@@ -1,20 +1,22 @@
 //! Finds the hosts of a kind by their labels.
 
-use std::collections::HashMap;
+use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use mobula_actors::Engine;
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
 use super::KINDS_MAX;
+use super::actors::KeyedActors;
 use super::roster::Rosters;
 use super::routes::Route;
 use super::view::{Shard, View, digest};
 use crate::access::code::is_code_kind;
+use crate::members::peers::{Peers, Table};
 use crate::{Node, extension};
 
 /// The number of directories from which unused ones are dropped. Peers can name any label.
@@ -30,21 +32,29 @@ pub struct Directory {
     /// The number of the latest roster, and the view that follows from it.
     cached: Mutex<(u64, Arc<View>)>,
     routes: Vec<Mutex<Route>>,
+    /// The hashes of the keys whose owners have no room (KQ-1).
+    pub(super) full_keys: RwLock<BTreeSet<u64>>,
+    /// Set on a host. It returns the number of messages that wait for a key.
+    #[doc(hidden)]
+    pub waiting: OnceLock<Box<dyn Fn(&str) -> usize + Send + Sync>>,
+    /// Set on a host of keyed actors.
+    #[doc(hidden)]
+    pub actors: OnceLock<Weak<dyn KeyedActors>>,
     /// Set on a host. It says whether messages for a shard wait here that have yet to reach its owner.
     pub has_strays: OnceLock<Box<dyn Fn(Shard) -> bool + Send + Sync>>,
 }
 
-type Directories = Mutex<HashMap<String, Arc<Directory>>>;
+type Directories = RwLock<Table<String, Arc<Directory>>>;
 
 impl Directory {
     /// Returns the directory that `node` keeps for a label.
     #[must_use]
     pub fn of(node: &Node, label: &str) -> Arc<Self> {
         let all = extension::engine(node).attached::<Directories>();
-        let mut all = all.lock();
-        if let Some(directory) = all.get(label) {
+        if let Some(directory) = all.read().get(label) {
             return directory.clone();
         }
+        let mut all = all.write();
         if all.len() >= CACHED_MAX {
             all.retain(|_, directory| Arc::strong_count(directory) > 1);
         }
@@ -56,13 +66,16 @@ impl Directory {
             me: node.id(),
             cached,
             routes: (0..=Shard::MAX).map(|_| Mutex::default()).collect(),
+            full_keys: RwLock::default(),
+            waiting: OnceLock::new(),
+            actors: OnceLock::new(),
             has_strays: OnceLock::new(),
         };
         all.entry(label.to_owned()).or_insert_with(|| Arc::new(directory)).clone()
     }
 
     pub(super) fn existing(engine: &Engine, label: &str) -> Option<Arc<Self>> {
-        engine.attached::<Directories>().lock().get(label).cloned()
+        engine.attached::<Directories>().read().get(label).cloned()
     }
 
     pub(super) fn route(&self, shard: Shard) -> MutexGuard<'_, Route> {
@@ -76,9 +89,10 @@ impl Directory {
 
     /// Returns the view. It is the same allocation as long as the hosts do not change.
     pub fn view(&self) -> Arc<View> {
-        let roster = self.rosters.current();
+        let number = self.rosters.current_number();
         let mut cached = self.cached.lock();
-        if roster.number > cached.0 {
+        if number > cached.0 {
+            let roster = self.rosters.latest();
             let view = roster.view(&self.label, self.origin, self.is_code());
             if view.hosts != cached.1.hosts || view.staying != cached.1.staying {
                 cached.1 = view;
@@ -96,6 +110,10 @@ impl Directory {
     /// Returns the node, unless it has stopped or was declared dead.
     pub fn node(&self) -> Option<Node> {
         self.rosters.node()
+    }
+
+    pub(super) fn peers(&self) -> Option<Arc<Peers>> {
+        Some(self.node()?.cluster()?.peers.clone())
     }
 
     /// Whether the view assigns the shard to this node.

@@ -48,10 +48,8 @@ impl Mail {
         }
         let received = routing.receive_mail(from, self);
         routing.open_mail(received, (actor, Schema::of::<M>()), &mut |position, carrier, inbox| {
-            let message = wire::decode_cold(carrier, from, inbox.head, inbox.payloads);
-            let message =
-                message.map_err(|why| Why::Incompatible(format!("{}: {why}", M::NAME)))?;
-            messages.push((position, message, inbox.deadline));
+            let deadline = inbox.deadline;
+            messages.push((position, wire::decode_passed_on(carrier, inbox)?, deadline));
             Ok(())
         });
         messages

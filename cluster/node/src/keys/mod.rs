@@ -1,10 +1,13 @@
 //! Finds the node for a key. Keyed actors, entities and workflows are built on this; it is part of
 //! every node so that each can receive and use references to them.
 
+mod actors;
 mod carrier;
 mod directory;
+mod full_keys;
 mod handover;
 mod lists;
+mod protocol;
 mod roster;
 mod routes;
 mod view;
@@ -13,12 +16,14 @@ use std::time::Duration;
 
 use mobula_actors::carrier::KeyResolver;
 
+#[doc(hidden)]
+pub use self::actors::{ActorAndCheckpoint, KeyPage, KeyedActors};
 pub use self::carrier::{KeyCarrier, check_key};
 pub use self::directory::{Directory, gateway_id};
 pub use self::handover::{actor_of_key, dead_letter, groups_of, is_earlier_release, rejoin};
 pub(crate) use self::lists::{KindList, KindLists};
 pub use self::lists::{may_host, offer};
-pub(crate) use self::routes::KeyMsg;
+pub(crate) use self::protocol::KeyMsg;
 pub use self::view::{Shard, View, hash_of, shard_of};
 use crate::Node;
 pub use crate::hosting::drain::time_for_pipes;

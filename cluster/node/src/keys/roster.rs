@@ -55,11 +55,19 @@ impl Rosters {
         rosters.clone()
     }
 
-    /// Returns a roster that is at most [`VIEW_INTERVAL`] old.
-    pub(super) fn current(&self) -> Arc<Roster> {
-        let (read_at, roster) = self.latest.lock().clone();
+    /// Returns the roster as it was last read.
+    pub(super) fn latest(&self) -> Arc<Roster> {
+        self.latest.lock().1.clone()
+    }
+
+    /// Returns the number of a roster that is at most [`VIEW_INTERVAL`] old.
+    pub(super) fn current_number(&self) -> u64 {
+        let (read_at, number) = {
+            let latest = self.latest.lock();
+            (latest.0, latest.1.number)
+        };
         if read_at.is_some_and(|at| at.elapsed() < VIEW_INTERVAL) {
-            return roster;
+            return number;
         }
         // This can be the last handle of the node, which must not end under the lock.
         let node = self.node();
@@ -71,7 +79,7 @@ impl Rosters {
                 Arc::new(Roster { number: latest.1.number + 1, hosts, views: Mutex::default() });
         }
         latest.0 = Some(Instant::now());
-        latest.1.clone()
+        latest.1.number
     }
 
     /// Returns the node, unless it has stopped or was declared dead.
@@ -94,7 +102,7 @@ impl Rosters {
     async fn announce(self: Arc<Self>, changes: watch::Sender<()>) {
         let mut seen = 0;
         while self.node().is_some() {
-            if std::mem::replace(&mut seen, self.current().number) != seen {
+            if std::mem::replace(&mut seen, self.current_number()) != seen {
                 changes.send_replace(());
             }
             tokio::time::sleep(VIEW_INTERVAL).await;
@@ -160,7 +168,9 @@ mod tests {
     #[tokio::test]
     async fn a_suspected_host_keeps_its_shards_until_it_is_dead() {
         let node = Node::builder().label("cart").start().await.unwrap();
-        let before = Rosters::of(&node).current();
+        let rosters = Rosters::of(&node);
+        rosters.current_number();
+        let before = rosters.latest();
         let unlabelled = Member { labels: Vec::new(), ..node.members().remove(0) };
         let staying = |standing| {
             let hosts = before.next_hosts(&node, vec![Member { standing, ..unlabelled.clone() }]);

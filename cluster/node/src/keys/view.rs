@@ -16,12 +16,16 @@ pub fn shard_of(key: &str) -> Shard {
 /// Returns the hash of a key, whose lowest byte is its shard.
 #[must_use]
 pub fn hash_of(key: &str) -> u64 {
-    digest(&[key.as_bytes()])
+    digest_of(key.as_bytes())
 }
 
 /// Returns a hash that is the same on all nodes.
 pub(super) fn digest(parts: &[&[u8]]) -> u64 {
-    let hash = blake3::hash(&parts.concat());
+    digest_of(&parts.concat())
+}
+
+fn digest_of(bytes: &[u8]) -> u64 {
+    let hash = blake3::hash(bytes);
     u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]))
 }
 

@@ -46,6 +46,7 @@ async fn described<T: Send + 'static>(
     let describe = move || {
         let mut own = Description::of_kinds(&cluster.peers.engine, cluster.hosting.kinds.values());
         cluster.extensions.describe(&mut own);
+        cluster.topics.types().into_iter().for_each(|(name, analyse)| own.topic(&name, analyse));
         work(own)
     };
     runtime.spawn_blocking(describe).await.ok()

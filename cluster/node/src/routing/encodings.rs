@@ -8,7 +8,8 @@
 
 use mobula_actors::Why;
 use mobula_actors::carrier::ExportedActor;
-use mobula_actors::wire::{Outgoing, Reading};
+use mobula_actors::id::NodeId;
+use mobula_actors::wire::{Outgoing, Reading, stored};
 use mobula_net::{Lane, Link};
 
 use crate::routing::Routing;
@@ -18,8 +19,20 @@ use crate::routing::shape_exchange::Introduced;
 
 /// The bit in the hello without which a node of 0.4.0 sends no values with names.
 pub(crate) const NAMES: u64 = 2;
+/// The bit of the nodes that take the names of the arguments of `new`, and aliases, unlike those of 0.4.0.
+pub(crate) const MORE_NAMES: u64 = 4;
 
 impl Routing {
+    /// Returns stored arguments in a form that these nodes can read, as far as they are connected.
+    pub(crate) fn arguments_for(&self, readers: &[NodeId], stored: Vec<u8>) -> Vec<u8> {
+        let has_old_reader = readers.iter().any(|node| self.lacks_more_names(*node));
+        if has_old_reader { stored::without_argument_names(stored) } else { stored }
+    }
+
+    pub(super) fn lacks_more_names(&self, node: NodeId) -> bool {
+        self.peers.link(node).is_some_and(|link| link.terms().features & MORE_NAMES == 0)
+    }
+
     /// Returns the target of the frame for a message.
     #[cold]
     pub(super) fn prepare(

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::carrier::{Carrier, Forwarded, InboundMessage};
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::wire::{CallId, PAYLOADS_PER_MESSAGE_MAX, Reading, Schema};
+use mobula_actors::wire::{Aliases, CallId, PAYLOADS_PER_MESSAGE_MAX, Reading, Schema};
 use mobula_actors::{CallError, Payload, Why};
 use mobula_net::Lane;
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,9 @@ pub struct Mail {
     /// The number of the protocol and the encoding, as in a frame.
     pub(crate) protocol: u64,
     pub(crate) messages: Vec<Waited>,
+    /// The receiver may only know the names under which the messages have arrived.
+    #[serde(default)]
+    pub(crate) aliases: Aliases,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -87,7 +90,12 @@ impl Routing {
         hand_over: impl FnOnce(Mail) -> F,
     ) -> Result<bool, CallError> {
         let protocol = self.announce_mail(to, schema).await.map_err(CallError::Rejected)?;
-        let is_taken = hand_over(self.pack(protocol, to, batch)).await?;
+        let aliases = match self.lacks_more_names(to) {
+            true => Aliases::default(),
+            false => schema.analysis(&self.peers.system).aliases(&self.peers.system).clone(),
+        };
+        let is_taken =
+            hand_over(Mail { protocol, messages: self.pack(to, batch), aliases }).await?;
         for message in batch.iter_mut().filter(|_| is_taken) {
             message.outgoing.sent();
             self.handed_on(&message.outgoing.calls, to);
@@ -124,7 +132,8 @@ impl Routing {
             let payloads = payloads.into_iter().map(|payload| payload.0).collect();
             let inbox = InboundMessage { from, head: &head, payloads, deadline, credit: 0 };
             let reading = reading.clone().map_err(Why::Incompatible);
-            if let Err(why) = reading.and_then(|it| it.apply(|| deliver(number, &carrier, inbox))) {
+            let deliver = || mail.aliases.apply(|| deliver(number, &carrier, inbox));
+            if let Err(why) = reading.and_then(|it| it.apply(deliver)) {
                 self.refuse_waited(calls, actor, Some(schema), &why);
             }
         }
@@ -158,7 +167,7 @@ impl Routing {
         Ok(number | NAMED)
     }
 
-    fn pack(&self, protocol: u64, to: NodeId, batch: &[Forwarded]) -> Mail {
+    fn pack(&self, to: NodeId, batch: &[Forwarded]) -> Vec<Waited> {
         let pack = |Forwarded { outgoing, deadline, .. }: &Forwarded| {
             let calls = outgoing.calls.to_vec();
             for call in calls.iter().filter(|call| call.origin == self.peers.id) {
@@ -169,6 +178,6 @@ impl Routing {
             let payloads = outgoing.payloads.iter().cloned().map(Payload).collect();
             Waited { rest_us, calls, head: outgoing.head.clone(), payloads }
         };
-        Mail { protocol, messages: batch.iter().map(pack).collect() }
+        batch.iter().map(pack).collect()
     }
 }

@@ -386,8 +386,8 @@ impl Routing {
         Ok(ResolvedRoute { node, to: EncodedHead::to(to.actor, epoch), link, window })
     }
 
-    /// Delivers a message whose actor has moved to this node since the message was encoded.
-    fn push_here(
+    /// Delivers an encoded message on this node: one for a key, or one whose actor has moved here meanwhile.
+    pub(crate) fn push_here(
         &self,
         actor: ActorId,
         outgoing: &mut Outgoing,

@@ -32,6 +32,7 @@ mod stream;
 mod subscribe;
 mod table;
 mod topic;
+pub(crate) mod types;
 
 pub use self::error::{Missed, PublishError, TopicError};
 pub(crate) use self::hub::Topics;

@@ -4,8 +4,8 @@
 //! the runtime of the actors takes it (TP-4).
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mobula_actors::id::{ActorId, NodeId};
@@ -24,6 +24,7 @@ use super::moves::Arrivals;
 use super::outbox::Outbox;
 use super::protocol::TopicMsg;
 use super::table::{Pass, Table};
+use super::types::Analyse;
 use crate::Node;
 
 /// How often a relay looks for subscribers that have ended, and whether it is still needed.
@@ -51,6 +52,8 @@ pub struct Relay {
     /// Messages have arrived, have been confirmed, or have left the log.
     pub(super) progress: Notify,
     pub(super) counts: Counts,
+    /// The type with which Rust code has first opened the topic, for `mobula check`.
+    pub(super) message_type: OnceLock<Analyse>,
 }
 
 #[derive(Default)]
@@ -136,6 +139,7 @@ impl Relay {
             work,
             progress,
             counts,
+            message_type: OnceLock::new(),
         });
         let pump = Pump {
             relay: relay.clone(),

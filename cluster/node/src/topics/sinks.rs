@@ -76,6 +76,12 @@ pub(super) trait Mailbox<M>: Send + 'static {
     fn whereabouts(&self, id: ActorId, relay: &Relay) -> Whereabouts;
 }
 
+/// An actor that is not keyed.
+pub(super) struct Subscriber<M> {
+    pub(super) actor: ActorRef<M>,
+    pub(super) stays_on_its_node: fn(&M) -> bool,
+}
+
 /// Makes the messages of an actor from those of a topic.
 pub(super) struct Conversion<T, M> {
     pub(super) message: Box<dyn Fn(T) -> M + Send>,
@@ -117,13 +123,20 @@ impl<T, M, B: Mailbox<M>> ActorSink<T, M, B> {
     }
 }
 
-impl<M: Send + 'static> Mailbox<M> for ActorRef<M> {
+impl<M: Send + 'static> Mailbox<M> for Subscriber<M> {
     fn put(&self, message: M) -> Offer {
-        if self.cast(message).is_ok() { Offer::Taken } else { Offer::Refused }
+        // What cannot follow the actor waits in the topic, from where its next node fetches it.
+        let may_wait_here =
+            !(self.stays_on_its_node)(&message) || ActorRef::is_staying(&self.actor);
+        if may_wait_here && self.actor.cast(message).is_ok() {
+            Offer::Taken
+        } else {
+            Offer::Refused
+        }
     }
 
     fn whereabouts(&self, id: ActorId, relay: &Relay) -> Whereabouts {
-        Whereabouts::of_actor(self.is_here(), id, relay)
+        Whereabouts::of_actor(self.actor.is_here(), id, relay)
     }
 }
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use futures::future::join_all;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{Actor, ActorRef, CallError, Context, Engine, GroupError, RunState, Why, Wire};
+use mobula_actors::{Actor, CallError, Context, Engine, GroupError, RunState, Why, Wire};
 
 use super::error::{Missed, TopicError};
 use super::protocol::{ANSWER_TIMEOUT, TopicMsg};
 use super::relay::Relay;
-use super::sinks::{ActorSink, Conversion, Sink, SubscribedKey};
+use super::sinks::{ActorSink, Conversion, Sink, SubscribedKey, Subscriber};
 use super::table::Subscription;
 
 /// What happens when a subscriber has a full mailbox, and a further 1,024 messages or 4 MiB wait for it.
@@ -30,7 +30,7 @@ pub enum Slow {
 #[must_use = "nothing is subscribed until it is awaited"]
 pub struct Subscribe<T, M> {
     relay: Arc<Relay>,
-    actor: ActorRef<M>,
+    subscriber: Subscriber<M>,
     key: Option<SubscribedKey>,
     conversion: Conversion<T, M>,
     slow: Slow,
@@ -68,7 +68,8 @@ impl<T, M: Send + 'static> Subscribe<T, M> {
         message: Box<dyn Fn(T) -> M + Send>,
     ) -> Self {
         let conversion = Conversion { message, missed: None };
-        Self { relay, actor: ctx.me(), key: key_of(ctx), conversion, slow: Slow::default() }
+        let subscriber = Subscriber { actor: ctx.me(), stays_on_its_node: A::stays_on_its_node };
+        Self { relay, subscriber, key: key_of(ctx), conversion, slow: Slow::default() }
     }
 }
 
@@ -77,7 +78,7 @@ impl<T: Wire + Clone + Sync, M: Send + 'static> IntoFuture for Subscribe<T, M> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { relay, actor, key, conversion, slow } = self;
+        let Self { relay, subscriber, key, conversion, slow } = self;
         let (id, past, sink): (_, _, Box<dyn Sink>) = match key {
             Some(key) => {
                 let was_known = key.host.remember(&key.key, relay.name());
@@ -85,8 +86,8 @@ impl<T: Wire + Clone + Sync, M: Send + 'static> IntoFuture for Subscribe<T, M> {
                 (key.host.id(&key.key), past, Box::new(ActorSink(conversion, key)))
             }
             None => {
-                let past = Past::of(relay.engine(), actor.id());
-                (actor.id(), past, Box::new(ActorSink(conversion, actor)))
+                let id = subscriber.actor.id();
+                (id, Past::of(relay.engine(), id), Box::new(ActorSink(conversion, subscriber)))
             }
         };
         relay.subscribe(id, sink, slow, past)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::carrier::BoxFuture;
+use mobula_actors::wire::Analysis;
 use mobula_actors::{Actor, Context, DEADLINE_DEFAULT, Wire};
 
 use super::error::{PublishError, TopicError};
@@ -58,7 +59,9 @@ impl Node {
     /// Returns [`TopicError::Name`] if the name is empty or has more than 240 bytes, and
     /// [`TopicError::NoNode`] if the node has stopped.
     pub fn topic<T: Wire + Clone + Sync>(&self, name: &str) -> Result<Topic<T>, TopicError> {
-        Ok(Topic { relay: Relay::of(self, name)?, message: PhantomData })
+        let relay = Relay::of(self, name)?;
+        relay.note_type(Analysis::of::<T>);
+        Ok(Topic { relay, message: PhantomData })
     }
 }
 

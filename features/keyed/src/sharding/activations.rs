@@ -17,22 +17,25 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use mobula_actors::carrier::BoxFuture;
+use mobula_actors::id::NodeId;
 use mobula_actors::{Engine, Fault, Protocol, SpawnBoxed, Why};
 use mobula_node::Node;
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::inbox::{HostedKind, Inbox, Queued};
+use super::inbox::{HostedKind, Inbox, OVERFLOW_MAX, Queued};
 use super::mentions::Mentions;
 use super::reference::forward;
 use super::{Directory, Shard, may_host, shard_of};
-use crate::limits::VIEW_INTERVAL;
+use crate::limits::{VIEW_INTERVAL, WAITING_MAX};
 
 /// The number of keys up to which the table is not worth shrinking.
 const SPARE_KEYS: usize = 128;
+/// One in so many casts for a full key makes its node hold back, so that all senders are told soon.
+const CASTS_PER_REPORT: usize = 32;
 
 /// Runs the keys of one kind.
 pub trait Activate<M>: Send + Sync + 'static {
@@ -54,7 +57,7 @@ pub trait Activate<M>: Send + Sync + 'static {
 /// The active keys of a kind. A key has at most one activation on a node at a time.
 pub struct Activations<M> {
     kind: Arc<HostedKind>,
-    pub(super) table: Mutex<ActivationTable<M>>,
+    pub(super) table: RwLock<ActivationTable<M>>,
     started: SetOnce<Started<M>>,
     stopping: AtomicBool,
     pub(crate) mentions: Mentions,
@@ -86,7 +89,7 @@ impl<M: Protocol> Activations<M> {
         let kind = Arc::new(HostedKind { label, engine: OnceLock::new() });
         Arc::new(Self {
             kind,
-            table: Mutex::default(),
+            table: RwLock::default(),
             started: SetOnce::new(),
             stopping: AtomicBool::new(false),
             mentions: Mentions::default(),
@@ -114,6 +117,9 @@ impl<M: Protocol> Activations<M> {
         }
         let directory = node.map(|node| Directory::of(node, self.label()));
         if let Some(directory) = &directory {
+            let this = Arc::downgrade(self);
+            let waiting = move |key: &str| this.upgrade().map_or(0, |this| this.waiting(key));
+            directory.waiting.get_or_init(|| Box::new(waiting));
             Handle::current().spawn_boxed(self.clone().follow(directory.clone()));
         }
         let started = Started { activate, directory, runtime: Handle::current() };
@@ -127,14 +133,14 @@ impl<M: Protocol> Activations<M> {
 
     /// Returns the number of active keys.
     pub fn count(&self) -> usize {
-        let table = self.table.lock();
+        let table = self.table.read();
         table.active.len() + table.leaving.len()
     }
 
     /// Activates a key if it belongs to this node, and makes it look for stored work. Returns
     /// whether a new activation was started.
     pub fn wake(self: &Arc<Self>, key: &str) -> bool {
-        let is_new = !self.table.lock().active.contains_key(key);
+        let is_new = !self.table.read().active.contains_key(key);
         self.is_local(shard_of(key)) && self.with_inbox(key, Inbox::wake).is_some() && is_new
     }
 
@@ -162,7 +168,7 @@ impl<M: Protocol> Activations<M> {
     /// Aborts all activations.
     pub fn close(&self) {
         self.stopping.store(true, Ordering::SeqCst);
-        let ActivationTable { active, leaving, .. } = std::mem::take(&mut *self.table.lock());
+        let ActivationTable { active, leaving, .. } = std::mem::take(&mut *self.table.write());
         active
             .into_values()
             .chain(leaving.into_values().flatten())
@@ -173,7 +179,7 @@ impl<M: Protocol> Activations<M> {
     pub fn evict(&self, is_leaving: impl Fn(Shard) -> bool) {
         // The function is called once for each shard, and before the table is locked.
         let leaving: Vec<bool> = (0..=Shard::MAX).map(is_leaving).collect();
-        for (inbox, _) in self.table.lock().active.values() {
+        for (inbox, _) in self.table.read().active.values() {
             if leaving[usize::from(inbox.shard)] {
                 inbox.set_evicted(true);
             }
@@ -190,12 +196,49 @@ impl<M: Protocol> Activations<M> {
         message: M,
         deadline: Option<Instant>,
     ) -> Result<(), M> {
+        self.push_within(WAITING_MAX, key, message, deadline).map(drop)
+    }
+
+    /// Queues a message of the node `sender`. A cast is taken even if its key is full, and slows that node down.
+    pub(super) fn push_from(
+        self: &Arc<Self>,
+        sender: NodeId,
+        key: &str,
+        message: M,
+        deadline: Option<Instant>,
+    ) {
+        match self.push_within(OVERFLOW_MAX, key, message, deadline) {
+            Ok(waiting) if deadline.is_none() && waiting >= WAITING_MAX => {
+                let directory = self.started.get().and_then(|it| it.directory.as_ref());
+                if let Some(directory) = directory.filter(|_| waiting % CASTS_PER_REPORT == 0) {
+                    directory.report_full(key, sender);
+                }
+            }
+            Ok(_) => {}
+            Err(refused) => {
+                self.kind.report_lost(key, || Why::Full, usize::from(deadline.is_none()));
+                mobula_actors::wire::discarding(|| Why::Full, || drop(refused));
+            }
+        }
+    }
+
+    fn waiting(&self, key: &str) -> usize {
+        self.table.read().active.get(key).map_or(0, |(inbox, _)| inbox.len())
+    }
+
+    fn push_within(
+        self: &Arc<Self>,
+        casts_max: usize,
+        key: &str,
+        message: M,
+        deadline: Option<Instant>,
+    ) -> Result<usize, M> {
         // On a node that stops, `with_inbox` drops the closure with the message in it. `discarding`
         // gives the replies in that message their reason.
-        let push = || self.with_inbox(key, |inbox| inbox.push(message, deadline));
+        let push = || self.with_inbox(key, |inbox| inbox.push(message, deadline, casts_max));
         mobula_actors::wire::discarding(|| Why::Unreachable, push).unwrap_or_else(|| {
             self.kind.report_lost(key, || Why::Stopped, 1);
-            Ok(())
+            Ok(0)
         })
     }
 
@@ -213,7 +256,11 @@ impl<M: Protocol> Activations<M> {
         key: &str,
         change: impl FnOnce(&Inbox<M>) -> R,
     ) -> Option<R> {
-        let mut table = self.table.lock();
+        // Messages for different keys arrive on many threads, which must not wait for each other.
+        if let Some((inbox, _)) = self.table.read().active.get(key) {
+            return (!self.is_stopping()).then(|| change(inbox));
+        }
+        let mut table = self.table.write();
         (!self.is_stopping()).then(|| self.with_inbox_of(&mut table, key, change))
     }
 
@@ -229,8 +276,9 @@ impl<M: Protocol> Activations<M> {
         }
         let inbox = Arc::new(Inbox::new(self.kind.clone(), key));
         let result = change(&inbox);
-        let runtime =
-            self.started.get().map_or_else(Handle::current, |started| started.runtime.clone());
+        let runtime = self.started.get().map(|started| &started.runtime);
+        let runtime = runtime.or_else(|| self.kind.engine.get().map(Engine::runtime));
+        let runtime = runtime.map_or_else(Handle::current, Handle::clone);
         let task = runtime.spawn_boxed(self.clone().serve(inbox.clone()));
         table.in_shard[usize::from(inbox.shard)] += 1;
         table.active.insert(key.to_owned(), (inbox, task.abort_handle()));
@@ -265,7 +313,7 @@ impl<M: Protocol> Activations<M> {
     /// Prepares the inbox for another activation, or removes the key if there is nothing to do (KT-1).
     /// Returns whether the task goes on.
     fn renew(&self, inbox: &Arc<Inbox<M>>) -> bool {
-        let mut table = self.table.lock();
+        let mut table = self.table.write();
         // A leaving key stays listed until its messages have been passed on, because the next owner
         // waits for as long as it is listed.
         if inbox.is_leaving() {

@@ -1,11 +1,14 @@
-//! The actor that receives the messages for all keys of a kind on one node.
+//! The address that receives the messages for all keys of a kind on one node.
+//!
+//! It has no queue, so no key can hold up another.
 
+use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::NodeId;
-use mobula_actors::{Actor, Context, Engine, Fault, Protocol, SpawnError, Why, wire};
+use mobula_actors::{Actor, Context, Engine, Exit, Fault, Inlet, Protocol, SpawnError, Why, wire};
 use mobula_node::NodeBuilder;
 use mobula_node::extension::{self, Prepare};
 use mobula_node::keys::{check_key, gateway_id, offer};
@@ -13,10 +16,8 @@ use mobula_node::keys::{check_key, gateway_id, offer};
 use super::activations::Activations;
 use super::reference::Addressed;
 
-/// The capacity of a gateway. Senders are slowed down long before it is reached.
-const MAILBOX_MESSAGES: usize = 65_536;
-/// The pause before a cast is offered to a full inbox again.
-const FULL_PAUSE: Duration = Duration::from_millis(1);
+/// The capacity from which other nodes derive how many messages they may have on their way.
+const CAPACITY: usize = 65_536;
 
 /// Makes a node a host of the kind of `activations`.
 pub fn host<M: Protocol>(builder: NodeBuilder, activations: &Arc<Activations<M>>) -> NodeBuilder {
@@ -37,49 +38,44 @@ impl<M: Protocol> Prepare for Gateway<M> {
                 return Err(SpawnError::Refused(format!("{} was added twice", self.0.label())));
             }
             self.0.report_to(engine);
-            let gateway =
-                engine.spawn(Self::spec(self.0.clone()).mailbox(MAILBOX_MESSAGES)).await?;
-            engine.export_as(id, &gateway);
+            let actor = engine.spawn(Self::spec(self.0.clone()).mailbox(CAPACITY)).await?;
+            engine.export_inlet(id, &actor, Self(self.0.clone()));
             Ok(())
         })
     }
 }
 
+impl<M: Protocol> Inlet for Gateway<M> {
+    type Msg = Addressed<M>;
+
+    fn take(&self, from: NodeId, addressed: Addressed<M>, deadline: Option<Instant>) {
+        let Addressed { backup, key, message } = addressed;
+        if let Some(host) = backup {
+            self.0.mentions.note(host);
+        }
+        match check_key(&key) {
+            Ok(()) => self.0.push_from(from, &key, message, deadline),
+            Err(_) => {
+                wire::discarding(|| Why::Incompatible("invalid key".into()), || drop(message))
+            }
+        }
+    }
+}
+
+/// As an actor, it only ends the keys when its node ends.
 impl<M: Protocol> Actor for Gateway<M> {
     type Args = Arc<Activations<M>>;
-    type Msg = Addressed<M>;
+    type Msg = Infallible;
 
     async fn start(activations: Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self(activations))
     }
 
-    async fn handle(
-        &mut self,
-        addressed: Addressed<M>,
-        ctx: &mut Context<Self>,
-    ) -> Result<(), Fault> {
-        let Addressed { backup, key, mut message } = addressed;
-        if let Some(host) = backup {
-            self.0.mentions.note(host);
-        }
-        let deadline = ctx.take_rest().map(|rest| Instant::now() + rest);
-        if check_key(&key).is_err() {
-            wire::discarding(|| Why::Incompatible("invalid key".into()), || drop(message));
-            return Ok(());
-        }
-        while let Err(refused) = self.0.push(&key, message, deadline) {
-            if deadline.is_some() {
-                wire::discarding(|| Why::Full, || drop(refused));
-                break;
-            }
-            // The sender of a cast cannot be told, so the cast waits and holds up later messages.
-            message = refused;
-            tokio::time::sleep(FULL_PAUSE).await;
-        }
-        Ok(())
+    async fn handle(&mut self, message: Infallible, _: &mut Context<Self>) -> Result<(), Fault> {
+        match message {}
     }
 
-    async fn stop(self, _: &mobula_actors::Exit) {
+    async fn stop(self, _: &Exit) {
         self.0.close();
     }
 }

@@ -8,16 +8,24 @@
 //!   Those keep the order of their arrival.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use mobula_actors::{Engine, Why, wire};
+use mobula_actors::{ActorRef, Control, Engine, Why, wire};
 use mobula_node::keys::{dead_letter, hash_of};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Shard;
 use crate::limits::WAITING_MAX;
+
+/// The number of messages in the mailbox of a keyed actor. Further ones stay in the inbox, which has the limit.
+pub(crate) const FED_MESSAGES: usize = 64;
+/// The number of messages up to which an inbox takes the casts that were sent before it was known to be full.
+pub(super) const OVERFLOW_MAX: usize = 64 * WAITING_MAX;
+/// The pause before a full mailbox is tried again.
+const FEED_PAUSE: Duration = Duration::from_millis(1);
 
 /// What an activation has to do next.
 #[derive(Debug)]
@@ -31,7 +39,6 @@ pub enum Event<M> {
 }
 
 /// The queue of one key. It has a single consumer.
-#[derive(Debug)]
 pub struct Inbox<M> {
     pub(crate) key: Box<str>,
     pub(crate) hash: u64,
@@ -68,9 +75,10 @@ pub(crate) struct Backlog<M> {
     pub(crate) groups: Vec<String>,
 }
 
-#[derive(Debug)]
 struct InboxState<M> {
     waiting: Backlog<M>,
+    /// The running actor of the key, into whose mailbox the messages go on.
+    actor: Option<(ActorRef<M>, Arc<dyn Control>)>,
     /// Whether the activation should look for work that was stored elsewhere.
     woken: bool,
     /// Whether the activation should return.
@@ -113,9 +121,30 @@ impl<M> Inbox<M> {
 
     /// Refuses all waiting messages. They are dead letters.
     pub fn reject(&self, why: fn() -> Why) {
+        self.reject_all(&why());
+    }
+
+    pub(crate) fn reject_all(&self, why: &Why) {
         let messages = std::mem::take(&mut self.state.lock().waiting.messages);
-        self.report_lost(why, messages.len());
-        wire::discarding(why, || drop(messages));
+        self.refuse(messages, why);
+    }
+
+    /// Refuses the waiting calls, and returns the number of casts, which stay.
+    pub(crate) fn reject_calls(&self, why: &Why) -> usize {
+        let mut state = self.state.lock();
+        let (messages, mut calls) = (&mut state.waiting.messages, VecDeque::new());
+        if messages.iter().any(Queued::is_call) {
+            (calls, *messages) = std::mem::take(messages).into_iter().partition(Queued::is_call);
+        }
+        let casts = messages.len();
+        drop(state);
+        self.refuse(calls, why);
+        casts
+    }
+
+    fn refuse(&self, messages: VecDeque<Queued<M>>, why: &Why) {
+        self.report_lost(|| why.clone(), messages.len());
+        wire::discarding_for(why, || drop(messages));
     }
 
     /// Clears the wake-up flag and returns whether it was set.
@@ -124,10 +153,14 @@ impl<M> Inbox<M> {
     }
 
     pub(super) fn new(kind: Arc<HostedKind>, key: &str) -> Self {
-        let waiting = Backlog::default();
-        let state =
-            InboxState { waiting, woken: false, evicted: false, left_in: None, stays: false };
-        let state = Mutex::new(state);
+        let state = Mutex::new(InboxState {
+            waiting: Backlog::default(),
+            actor: None,
+            woken: false,
+            evicted: false,
+            left_in: None,
+            stays: false,
+        });
         let hash = hash_of(key);
         // The shard is the lowest byte of the hash.
         Self { key: key.into(), hash, shard: hash as Shard, kind, state, changed: Notify::new() }
@@ -136,17 +169,6 @@ impl<M> Inbox<M> {
     /// Waits until there may be something new.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
-    }
-
-    /// Queues a new message, or returns it if the inbox is full.
-    pub(super) fn push(&self, message: M, deadline: Option<Instant>) -> Result<(), M> {
-        let messages = &mut self.state.lock().waiting.messages;
-        if messages.len() >= WAITING_MAX {
-            return Err(message);
-        }
-        messages.push_back(Queued { message, deadline, place: None });
-        self.changed.notify_one();
-        Ok(())
     }
 
     /// Returns the next message that has not expired. Expired ones become dead letters, outside the
@@ -186,6 +208,84 @@ impl<M> Inbox<M> {
     }
 }
 
+/// How messages enter an inbox, and go on to an actor.
+impl<M: Send + 'static> Inbox<M> {
+    /// Queues a new message, and returns how many are waiting. Returns the message if there is no room for it.
+    /// `casts_max` is the number of messages from which a cast is refused.
+    pub(super) fn push(
+        &self,
+        message: M,
+        deadline: Option<Instant>,
+        casts_max: usize,
+    ) -> Result<usize, M> {
+        let mut state = self.state.lock();
+        let (queued, waiting) =
+            (Queued { message, deadline, place: None }, &state.waiting.messages);
+        // A call that follows a burst of casts must not fail because of them.
+        let calls = || waiting.iter().filter(|queued| queued.is_call()).count();
+        let is_full = match queued.is_call() {
+            true => waiting.len() >= WAITING_MAX && calls() >= WAITING_MAX,
+            false => waiting.len() >= casts_max,
+        };
+        if is_full {
+            return Err(queued.message);
+        }
+        state.waiting.messages.push_back(queued);
+        if state.feed() {
+            self.changed.notify_one();
+        }
+        Ok(state.waiting.messages.len())
+    }
+
+    /// Lets the messages go on to the mailbox of an actor.
+    pub(crate) fn attach(&self, actor: ActorRef<M>, control: Arc<dyn Control>) {
+        self.state.lock().actor = Some((actor, control));
+    }
+
+    pub(crate) fn detach(&self) {
+        let mut state = self.state.lock();
+        (state.actor, state.stays) = (None, false);
+    }
+
+    /// Feeds the actor with the messages that have found its mailbox full, until `is_done`, which is checked whenever
+    /// the inbox changes.
+    pub(crate) async fn keep_feeding(&self, is_done: fn(&Self) -> bool) {
+        while !is_done(self) {
+            if self.state.lock().feed() {
+                Box::pin(tokio::time::sleep(FEED_PAUSE)).await;
+            } else {
+                self.changed().await;
+            }
+        }
+    }
+
+    /// Passes all messages to the actor, however full its mailbox is.
+    pub(crate) fn feed_all(&self) {
+        self.state.lock().feed_up_to(usize::MAX);
+    }
+}
+
+impl<M: Send + 'static> InboxState<M> {
+    /// Returns whether messages are left.
+    fn feed(&mut self) -> bool {
+        if !self.evicted || self.stays {
+            self.feed_up_to(FED_MESSAGES);
+        }
+        !self.waiting.messages.is_empty()
+    }
+
+    fn feed_up_to(&mut self, backlog: usize) {
+        let Some((actor, control)) = &self.actor else { return };
+        for _ in control.backlog()..backlog {
+            let Some(queued) = self.waiting.messages.pop_front() else { return };
+            if let Some(message) = actor.pass(queued.message, queued.deadline) {
+                // The actor was drained, and the next one gets the message.
+                return self.waiting.messages.push_front(Queued { message, ..queued });
+            }
+        }
+    }
+}
+
 /// How the contents of an inbox follow their key.
 impl<M> Inbox<M> {
     /// Evicts the key, because this node has handed over the shard that it owned in `term`.
@@ -203,8 +303,17 @@ impl<M> Inbox<M> {
         self.state.lock().stays
     }
 
-    pub(crate) fn set_staying(&self, stays: bool) {
-        self.state.lock().stays = stays;
+    pub(crate) fn stay(&self) {
+        self.state.lock().stays = true;
+    }
+
+    /// Has an actor started for the key, unless one is running.
+    pub(super) fn rouse(&self) {
+        let mut state = self.state.lock();
+        if state.actor.is_none() && state.waiting.groups.is_empty() {
+            // Unlike a wake-up, a group waits in the inbox until a run begins. None has an empty name.
+            state.waiting.groups.push(String::new());
+        }
     }
 
     /// Puts what a run has not handled in front of all other messages.
@@ -247,6 +356,12 @@ impl<M> Inbox<M> {
     }
 }
 
+impl<M> Queued<M> {
+    fn is_call(&self) -> bool {
+        self.deadline.is_some()
+    }
+}
+
 impl<M> Backlog<M> {
     pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty() && self.groups.is_empty()
@@ -280,6 +395,12 @@ impl HostedKind {
     }
 }
 
+impl<M> fmt::Debug for Inbox<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Inbox({:?})", self.key)
+    }
+}
+
 impl<M> Drop for Inbox<M> {
     fn drop(&mut self) {
         self.reject(|| Why::Unreachable);
@@ -300,7 +421,7 @@ mod tests {
     fn messages_of_earlier_owners_come_first_in_whatever_order_they_arrive() {
         let kind = Arc::new(HostedKind { label: String::new(), engine: OnceLock::new() });
         let inbox = Inbox::new(kind, "anna");
-        inbox.push('e', None).unwrap();
+        inbox.push('e', None, WAITING_MAX).unwrap();
         inbox.receive(backlog(&[('d', Some((2, 0)))]));
         inbox.receive(backlog(&[('c', Some((1, 2))), ('f', None)]));
         inbox.receive(backlog(&[('a', Some((1, 0))), ('b', Some((1, 1)))]));

@@ -9,17 +9,17 @@ use mobula_actors::Protocol;
 
 use super::Shard;
 use super::activations::{ActivationTable, Activations};
-use super::inbox::{Backlog, Inbox};
+use super::inbox::{Backlog, Inbox, OVERFLOW_MAX};
 use crate::limits::WAITING_MAX;
 use crate::protocol::Leaver;
 
 /// The number of messages from which an inbox takes no more that follow their key.
-const PASSED_MAX: usize = 16 * WAITING_MAX;
+const PASSED_MAX: usize = 4 * OVERFLOW_MAX;
 
 impl<M: Protocol> Activations<M> {
     /// Lets the keys of some shards leave. `release` stops serving the shards, and returns their terms.
     pub(crate) fn detach(&self, release: impl FnOnce() -> Vec<(Shard, u64)>) {
-        let ActivationTable { active, in_shard, leaving } = &mut *self.table.lock();
+        let ActivationTable { active, in_shard, leaving } = &mut *self.table.write();
         let mut terms = vec![None; in_shard.len()];
         for (shard, term) in release() {
             let count = std::mem::take(&mut in_shard[usize::from(shard)]);
@@ -38,7 +38,7 @@ impl<M: Protocol> Activations<M> {
 
     /// Returns the keys of these shards that are leaving.
     pub(crate) fn leavers(&self, shards: &[Shard]) -> Vec<Leaver> {
-        let table = self.table.lock();
+        let table = self.table.read();
         let leaving = table.leaving.iter().filter(|(hash, _)| shards.contains(&(**hash as Shard)));
         let leaver = |(hash, all): (&u64, &Vec<(Arc<Inbox<M>>, _)>)| Leaver {
             hash: *hash,
@@ -54,7 +54,7 @@ impl<M: Protocol> Activations<M> {
         is_served: impl FnOnce() -> bool,
         open: impl FnOnce() -> Backlog<M>,
     ) -> bool {
-        let mut table = self.table.lock();
+        let mut table = self.table.write();
         let is_full = table.active.get(key).is_some_and(|(inbox, _)| inbox.len() >= PASSED_MAX);
         let takes = !is_full && !self.is_stopping() && is_served();
         if takes {
@@ -65,7 +65,7 @@ impl<M: Protocol> Activations<M> {
 
     /// The same for a key that is leaving, and whose actor stays.
     pub(crate) fn receive_back(&self, key: &str, open: impl FnOnce() -> Backlog<M>) -> bool {
-        let table = self.table.lock();
+        let table = self.table.read();
         let inboxes = table.leaving.get(&mobula_node::keys::hash_of(key)).into_iter().flatten();
         let mut staying = inboxes
             .filter(|(inbox, _)| *inbox.key == *key && inbox.stays() && inbox.len() < WAITING_MAX);
@@ -80,35 +80,29 @@ impl<M: Protocol> Activations<M> {
         message: M,
         is_served: impl FnOnce() -> bool,
     ) -> bool {
-        let mut table = self.table.lock();
+        let mut table = self.table.write();
         !self.is_stopping()
             && is_served()
-            && self.with_inbox_of(&mut table, key, |inbox| inbox.push(message, None)).is_ok()
+            && self
+                .with_inbox_of(&mut table, key, |inbox| inbox.push(message, None, WAITING_MAX))
+                .is_ok()
     }
 
     /// Starts the actor of a key that sleeps.
     pub(crate) fn rouse(self: &Arc<Self>, key: &str) {
-        let mut table = self.table.lock();
-        if !self.is_stopping() && !table.active.contains_key(key) {
-            // Unlike a wake-up, a group waits in the inbox until a run begins. None has an empty name.
-            let backlog = Backlog { groups: vec![String::new()], ..Backlog::default() };
-            self.with_inbox_of(&mut table, key, |inbox| inbox.receive(backlog));
+        let mut table = self.table.write();
+        if !self.is_stopping() {
+            self.with_inbox_of(&mut table, key, Inbox::rouse);
         }
-    }
-
-    /// Calls `change` while no activation of the key exists or can begin.
-    pub(crate) fn unless_active<R>(&self, key: &str, change: impl FnOnce() -> R) -> Option<R> {
-        let table = self.table.lock();
-        (!table.active.contains_key(key)).then(change)
     }
 
     /// Whether a key of the shard is active, other than those that are leaving.
     pub(crate) fn has_inbox_in(&self, shard: Shard) -> bool {
-        self.table.lock().in_shard[usize::from(shard)] > 0
+        self.table.read().in_shard[usize::from(shard)] > 0
     }
 
     pub(crate) fn has_messages(&self) -> bool {
-        let table = self.table.lock();
+        let table = self.table.read();
         table.active.values().any(|(inbox, _)| inbox.len() > 0) || !table.leaving.is_empty()
     }
 }

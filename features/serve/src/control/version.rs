@@ -117,7 +117,7 @@ impl Version {
             id: fastrand::u64(..),
             kind: seed.kind().to_owned(),
             encoded_by: carrier.node(),
-            args: args.head,
+            args: extension::args_for_all(node, args.head),
             settings: self.settings().clone(),
         })
     }

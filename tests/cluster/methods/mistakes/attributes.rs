@@ -53,6 +53,13 @@ impl Shop {
     pub fn fine(&self) -> u8 { 7 }
 }
 
+struct Fares;
+
+#[mobula::actor(kind = "shop.fares")]
+impl Fares {
+    fn new(base: u32, #[serde(rename = "km")] rate: u32) -> Self { Self } // error: only `alias` and `default`
+}
+
 /// The mistakes above do not spread to the callers of the other methods.
 async fn customer(shop: ShopRef) -> Result<u8, CallError> {
     shop.fine().await

@@ -10,6 +10,8 @@ use serde::de::{
 use serde::ser::{SerializeStruct, SerializeTuple};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::forms::Form;
+
 #[derive(Clone, Debug)]
 pub(super) enum Type {
     Bool,
@@ -17,11 +19,17 @@ pub(super) enum Type {
     U64,
     I16,
     I64,
+    F32,
+    F64,
     Text,
     Option(Box<Self>),
     List(Box<Self>),
+    /// Its keys are texts.
+    Map(Box<Self>),
     Tuple(Vec<Self>),
     Struct(Vec<Field>),
+    /// A struct inside of a type that serde has derived.
+    Within(Form, Vec<Field>),
     Enum(Vec<Field>),
 }
 
@@ -37,6 +45,7 @@ pub(super) struct Field {
 pub(super) enum Value {
     Bool(bool),
     Number(i128),
+    Float(f64),
     Text(String),
     None,
     Some(Box<Self>),
@@ -78,6 +87,20 @@ impl<'de> Deserialize<'de> for Dynamic {
 
 struct Typed<'a>(&'a Type, &'a Value);
 
+/// The value of a struct. Serde's wrappers reach only this, or the compiler would nest them without end.
+struct Fields<'a>(&'a Type, &'a BTreeMap<&'static str, Value>);
+
+impl Serialize for Fields<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let Type::Struct(fields) = self.0 else { unreachable!() };
+        let mut all = out.serialize_struct(self.0.name(), fields.len())?;
+        for field in fields {
+            all.serialize_field(field.name, &Typed(&field.of, &self.1[field.name]))?;
+        }
+        all.end()
+    }
+}
+
 impl Serialize for Typed<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         match (self.0, self.1) {
@@ -85,6 +108,14 @@ impl Serialize for Typed<'_> {
             (Type::U64, Value::Number(number)) => out.serialize_u64(*number as u64),
             (Type::I16, Value::Number(number)) => out.serialize_i16(*number as i16),
             (_, Value::Number(number)) => out.serialize_i64(*number as i64),
+            (Type::F32, Value::Float(number)) => out.serialize_f32(*number as f32),
+            (_, Value::Float(number)) => out.serialize_f64(*number),
+            (Type::Map(of), Value::Struct(values)) => {
+                out.collect_map(values.iter().map(|(key, it)| (key, Typed(of, it))))
+            }
+            (Type::Within(form, fields), Value::Struct(values)) => {
+                form.serialize(Fields(&Type::Struct(fields.clone()), values), out)
+            }
             (_, Value::Bool(value)) => out.serialize_bool(*value),
             (_, Value::Text(text)) => out.serialize_str(text),
             (Type::Option(of), Value::Some(value)) => out.serialize_some(&Typed(of, value)),
@@ -99,13 +130,7 @@ impl Serialize for Typed<'_> {
                     .try_for_each(|(of, it)| tuple.serialize_element(&Typed(of, it)))?;
                 tuple.end()
             }
-            (Type::Struct(fields), Value::Struct(values)) => {
-                let mut all = out.serialize_struct(self.0.name(), fields.len())?;
-                fields.iter().try_for_each(|it| {
-                    all.serialize_field(it.name, &Typed(&it.of, &values[it.name]))
-                })?;
-                all.end()
-            }
+            (Type::Struct(_), Value::Struct(values)) => Fields(self.0, values).serialize(out),
             (Type::Enum(variants), Value::Variant(name, value)) => {
                 let (number, variant) =
                     (0..).zip(variants).find(|(_, it)| it.name == *name).unwrap();
@@ -133,6 +158,11 @@ impl<'de> DeserializeSeed<'de> for &Type {
             Type::U64 => u64::deserialize(input).map(|it| Value::Number(it.into())),
             Type::I16 => i16::deserialize(input).map(|it| Value::Number(it.into())),
             Type::I64 => i64::deserialize(input).map(|it| Value::Number(it.into())),
+            Type::F32 => f32::deserialize(input).map(|it| Value::Float(it.into())),
+            Type::F64 => f64::deserialize(input).map(Value::Float),
+            Type::Map(_) => input.deserialize_map(self),
+            Type::Within(form, fields) => Type::Struct(fields.clone())
+                .stands_for_dynamic(|| form.deserialize(input).map(|it| it.0)),
             Type::Text => String::deserialize(input).map(Value::Text),
             Type::Option(_) => input.deserialize_option(self),
             Type::List(_) => input.deserialize_seq(self),
@@ -152,6 +182,10 @@ impl<'de> Visitor<'de> for &Type {
 
     fn visit_none<E>(self) -> Result<Value, E> {
         Ok(Value::None)
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Value, E> {
+        matches!(self, Type::Option(_)).then_some(Value::None).ok_or_else(|| E::custom("no option"))
     }
 
     fn visit_some<D: Deserializer<'de>>(self, input: D) -> Result<Value, D::Error> {
@@ -179,10 +213,19 @@ impl<'de> Visitor<'de> for &Type {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut input: A) -> Result<Value, A::Error> {
-        let Type::Struct(fields) = self else { return Err(A::Error::custom("no struct")) };
         let mut values = BTreeMap::new();
+        if let Type::Map(of) = self {
+            while let Some(key) = input.next_key::<String>()? {
+                values.insert(&*key.leak(), input.next_value_seed(&**of)?);
+            }
+            return Ok(Value::Struct(values));
+        }
+        let Type::Struct(fields) = self else { return Err(A::Error::custom("no struct")) };
         while let Some(field) = input.next_key_seed(Identifier(fields))? {
             match field {
+                Some(field) if values.contains_key(field.name) => {
+                    return Err(A::Error::duplicate_field(field.name));
+                }
                 Some(field) => drop(values.insert(field.name, input.next_value_seed(&field.of)?)),
                 None => drop(input.next_value::<IgnoredAny>()?),
             }

@@ -1,0 +1,110 @@
+//! Lists the keys of a kind, shows their states and kills their actors, from any node.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use mobula_actors::{CallError, Control, DEADLINE_DEFAULT, Reply, Why};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::VIEW_INTERVAL;
+use super::directory::Directory;
+use super::protocol::KeyMsg;
+use super::view::{Shard, shard_of};
+use crate::hosting::state::ActorState;
+
+/// The keyed actors of one kind on a host.
+pub trait KeyedActors: Send + Sync + 'static {
+    /// Kills the actor of a key, if it runs here.
+    fn kill(&self, key: &str);
+
+    /// Returns the keys of a shard from one on; `None` if the shard is not served here.
+    fn keys(&self, shard: Shard, from: &str) -> Option<KeyPage>;
+
+    /// Returns what there is of a key; `None` if its shard is not served here.
+    fn find(&self, key: &str) -> Option<ActorAndCheckpoint>;
+}
+
+/// The running actor of a key, and its latest checkpoint.
+pub type ActorAndCheckpoint = (Option<Arc<dyn Control>>, Option<Bytes>);
+
+/// Some of the keys of a shard, in their order.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct KeyPage {
+    /// The keys.
+    pub keys: Vec<String>,
+    /// The first key of the next page.
+    pub next: Option<String>,
+}
+
+impl Directory {
+    /// Returns all keys that have an actor or a checkpoint, in their order.
+    ///
+    /// # Errors
+    /// Fails if a shard has no owner for 5 s, or if this node lacks the right `checkpoint`.
+    pub async fn list_keys(&self) -> Result<Vec<String>, CallError> {
+        let shards = (0..=Shard::MAX).map(|shard| self.keys_of(shard));
+        let mut keys = Vec::from_iter(try_join_all(shards).await?.into_iter().flatten());
+        keys.sort_unstable();
+        Ok(keys)
+    }
+
+    /// Returns the state of a key, without starting its actor.
+    ///
+    /// # Errors
+    /// As for [`list_keys`](Self::list_keys).
+    #[doc(hidden)]
+    pub async fn state_of(&self, key: &str) -> Result<ActorState, CallError> {
+        let label = self.label();
+        let request = |state| KeyMsg::State { label: label.into(), key: key.into(), state };
+        self.ask_owner(shard_of(key), &request).await
+    }
+
+    /// Kills the actor of a key. All hosts are told, since one that is stuck cannot follow its shard.
+    pub(super) fn kill(&self, key: &str) {
+        let Some(peers) = self.peers() else { return };
+        for host in &self.view().hosts {
+            peers.tell(*host, KeyMsg::Kill { label: self.label().into(), key: key.into() });
+        }
+    }
+
+    async fn keys_of(&self, shard: Shard) -> Result<Vec<String>, CallError> {
+        let (label, mut keys, mut next) = (self.label(), Vec::new(), Some(String::new()));
+        while let Some(from) = next {
+            let request =
+                |page| KeyMsg::Keys { label: label.into(), shard, from: from.clone(), page };
+            let page = self.ask_owner(shard, &request).await?;
+            keys.extend(page.keys);
+            next = page.next;
+        }
+        Ok(keys)
+    }
+
+    /// Asks until an owner serves the shard.
+    async fn ask_owner<T: Send + 'static>(
+        &self,
+        shard: Shard,
+        request: &(impl Fn(Reply<Option<T>>) -> KeyMsg + Sync),
+    ) -> Result<T, CallError> {
+        let until = Instant::now() + DEADLINE_DEFAULT;
+        loop {
+            let owner = self.view().owner(shard).and_then(|it| self.peers()?.module(it));
+            let error = match owner {
+                Some(owner) => match owner.call(request).await {
+                    Ok(Some(answer)) => return Ok(answer),
+                    Ok(None) => CallError::Rejected(Why::Moving),
+                    Err(error @ CallError::Rejected(Why::Denied(_) | Why::Incompatible(_))) => {
+                        return Err(error);
+                    }
+                    Err(error) => error,
+                },
+                None => CallError::Rejected(Why::NoRoute),
+            };
+            if Instant::now() >= until {
+                return Err(error);
+            }
+            sleep(VIEW_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Lists the keys of a kind, and finds the actor or the checkpoint of one.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mobula_actors::{CallError, Control, Exit, Kind};
+use mobula_node::Node;
+use mobula_node::keys::{ActorAndCheckpoint, KeyPage, KeyedActors};
+
+use crate::replica::Replica;
+use crate::service::label;
+use crate::sharding::{Directory, Shard, shard_of};
+use crate::shards::Shards;
+use crate::subscriptions::is_list;
+
+/// The number of keys in one answer.
+const PAGE_KEYS: usize = 1_000;
+
+/// Returns the keys of the kind `A` that are awake, or have a checkpoint or a reminder, in their order. It wakes none
+/// of them. A key that is created or deleted meanwhile may be listed or not.
+///
+/// # Errors
+/// Returns [`CallError::Rejected`] if this node lacks the right `checkpoint`, or if some keys have no host for 5 s.
+///
+/// # Examples
+/// ```no_run
+/// # async fn run<Cart: mobula_actors::Kind<Args = String>>(node: mobula_node::Node) -> Result<(), mobula_actors::CallError> {
+/// for customer in mobula_keyed::list::<Cart>(&node).await? {
+///     println!("{customer} has a cart");
+/// }
+/// # Ok(())
+/// # }
+/// ```
+pub async fn list<A: Kind<Args = String>>(node: &Node) -> Result<Vec<String>, CallError> {
+    Directory::of(node, &label::<A>()).list_keys().await
+}
+
+impl<A: Kind> KeyedActors for Shards<A> {
+    fn kill(&self, key: &str) {
+        if let Some(actor) = self.actor_of(key) {
+            actor.kill(Exit::Killed);
+        }
+    }
+
+    fn keys(&self, shard: Shard, from: &str) -> Option<KeyPage> {
+        self.is_complete(shard).then_some(())?;
+        let (replica, range) =
+            (self.replicas.get(shard), (Bound::Included(from), Bound::Unbounded));
+        let running = replica.running.range::<str, _>(range).map(|(key, _)| &**key);
+        let stored = replica.stored_keys(from).take(PAGE_KEYS + 1);
+        let both = BTreeSet::from_iter(running.take(PAGE_KEYS + 1).chain(stored));
+        let mut keys = both.into_iter().map(str::to_owned);
+        Some(KeyPage { keys: keys.by_ref().take(PAGE_KEYS).collect(), next: keys.next() })
+    }
+
+    fn find(&self, key: &str) -> Option<ActorAndCheckpoint> {
+        self.is_complete(shard_of(key)).then_some(())?;
+        let checkpoint = self.replicas.get(shard_of(key)).checkpoint(key);
+        Some((self.actor_of(key), checkpoint))
+    }
+}
+
+impl<A: Kind> Shards<A> {
+    fn actor_of(&self, key: &str) -> Option<Arc<dyn Control>> {
+        let keeper = self.replicas.get(shard_of(key)).running.get(key)?.upgrade()?;
+        keeper.control.lock().clone()
+    }
+}
+
+impl Replica {
+    /// Returns the keys from one on that have not been deleted.
+    pub(crate) fn stored_keys(&self, from: &str) -> impl Iterator<Item = &str> {
+        let entries = self.entries.range::<str, _>((Bound::Included(from), Bound::Unbounded));
+        entries.filter(|(key, it)| !it.is_deleted() && !is_list(key)).map(|(key, _)| &**key)
+    }
+
+    pub(crate) fn checkpoint(&self, key: &str) -> Option<Bytes> {
+        Some(Bytes::copy_from_slice(self.entries.get(key)?.state.as_ref()?))
+    }
+}

@@ -1,0 +1,82 @@
+//! The command `inspect`, which shows the state of a running actor, and lists keys.
+
+use std::error::Error;
+
+use clap::{ArgGroup, Args};
+use mobula::Node;
+use mobula::net::{Rights, Verb};
+use mobula::node::ActorState;
+use mobula::node::keys::Directory;
+use mobula_command::{ConnectArgs, as_visitor, printable};
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("actor").required(true).args(["tree", "keyed"])))]
+pub(crate) struct InspectArgs {
+    /// The id of the child, or the key. Without it, `--keyed` lists the keys.
+    name: Option<String>,
+    /// The tree of a supervised actor, as `mobula tree` shows it.
+    #[arg(long, requires = "name")]
+    tree: Option<String>,
+    /// The kind of a keyed actor.
+    #[arg(long, value_name = "KIND")]
+    keyed: Option<String>,
+    #[command(flatten)]
+    cluster: ConnectArgs,
+}
+
+type Output = Result<String, Box<dyn Error>>;
+
+pub(crate) fn inspect(flags: &InspectArgs) -> Output {
+    let rights = Rights::of([Verb::Members, Verb::Checkpoint]);
+    as_visitor(&flags.cluster, rights, async |node| match (&flags.tree, &flags.name) {
+        (Some(tree), Some(child)) => child_state(node, tree, child).await,
+        (_, key) => keyed(node, flags.keyed.as_deref().unwrap_or_default(), key.as_deref()).await,
+    })
+}
+
+async fn child_state(node: &Node, tree: &str, child: &str) -> Output {
+    let states = node.child_states(tree, child).await?;
+    if states.is_empty() {
+        let remedy = "`mobula tree` lists what there is";
+        return Err(format!("no tree {tree:?} has a child {child:?}: {remedy}").into());
+    }
+    // Each node can have a tree of its own with that name.
+    let shown = |(host, state): &(_, ActorState)| {
+        let title = if states.len() > 1 { format!("on node {host}:\n") } else { String::new() };
+        Ok(title + &json(child, state)?)
+    };
+    states.iter().map(shown).collect()
+}
+
+async fn keyed(node: &Node, kind: &str, key: Option<&str>) -> Output {
+    let hosts = Directory::of(node, &format!("keyed:{kind}"));
+    let explained = |error| -> Box<dyn Error> {
+        if hosts.view().hosts.is_empty() {
+            format!("no node hosts keyed actors of the kind {kind:?}: `mobula top` lists the kinds")
+                .into()
+        } else {
+            Box::new(error)
+        }
+    };
+    match key {
+        Some(key) => json(key, &hosts.state_of(key).await.map_err(explained)?),
+        None => {
+            let keys = hosts.list_keys().await.map_err(explained)?;
+            Ok(keys.iter().map(|key| printable(key) + "\n").collect())
+        }
+    }
+}
+
+fn json(name: &str, state: &ActorState) -> Output {
+    match state {
+        ActorState::Present(_) => {}
+        ActorState::Stored(_) => {
+            eprintln!("{name:?} sleeps or is busy, so this is its last checkpoint")
+        }
+        ActorState::Unavailable(why) => {
+            return Err(format!("the state of {name:?} cannot be shown: {why}").into());
+        }
+    }
+    let state = state.readable().ok_or("the state is malformed")?;
+    Ok(serde_json::to_string_pretty(&state)? + "\n")
+}
