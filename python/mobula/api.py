@@ -1,6 +1,6 @@
 """The names for tasks and actors, which `mobula` imports at their first use."""
 
-from ._actors.actors import ActorClass, ActorHandle
+from ._actors.actors import ActorClass, ActorHandle, list_keys
 from ._actors.groups import Group, each
 from ._actors.keyed import KeyedHandle
 from ._actors.monitors import Down, monitor
@@ -83,6 +83,7 @@ __all__ = [
     "init",
     "is_initialized",
     "kill",
+    "list_keys",
     "loguniform",
     "lookup",
     "monitor",

@@ -79,9 +79,7 @@ class ActorClass(Generic[P, T]):
         It starts with its first call, and its state is kept on two nodes. The constructor gets the key if it
         has a parameter. Raises `ValueError` if the class has options that keyed actors cannot have.
         """
-        if self._keys is None:
-            self._keys = Keys(self._code, self._options)
-        return KeyedHandle(self._keys, key)
+        return KeyedHandle(self._all_keys(), key)
 
     def options(self, **options: Unpack[ActorOptions]) -> ActorClass[P, T]:
         """Returns the same class with other options."""
@@ -99,6 +97,24 @@ class ActorClass(Generic[P, T]):
 
     def __mro_entries__(self, bases: object) -> tuple[type]:
         return (self._code.target,)
+
+    def _all_keys(self) -> Keys:
+        if self._keys is None:
+            self._keys = Keys(self._code, self._options)
+        return self._keys
+
+
+def list_keys(cls: ActorClass[Any, Any]) -> list[str]:
+    """Returns the keys of a class that have a state, in their order, without starting their actors.
+
+        for customer in mobula.list_keys(Cart):
+            print(customer, mobula.get(Cart.keyed(customer).total.remote()))
+
+    Raises `MobulaError` if no lasting node runs Python actors, or if this one lacks the right `checkpoint`.
+    """
+    if not isinstance(cls, ActorClass):
+        raise TypeError(f"`list_keys` takes a class with `@mobula.actor`, not {cls!r}")
+    return cls._all_keys().listed()
 
 
 class ActorDecorator(Protocol):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from .._runtime import features
 from .._runtime.driver import current
 from .._runtime.frames import Request, frame
 from .._runtime.objects import ObjectRef, store
@@ -53,6 +54,13 @@ class Keys:
         router = self._router(session, submitter)
         handle = submitter.submit(router, Mode.KEYED, target, args, kwargs, code, stored_key)
         return ObjectRef(handle, submitter.name)
+
+    def listed(self) -> list[str]:
+        keys: list[str] = features.ask(current(), "keys", {"list": f"{self.name}/"})
+        return keys
+
+    def kill(self, key: str) -> None:
+        features.ask(current(), "keys", {"kill": f"{self.name}/{key}"})
 
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "methods": {}, "router": None}

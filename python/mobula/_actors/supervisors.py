@@ -15,6 +15,7 @@ from .._runtime.options import OF_ACTORS, Options
 from .._runtime.session import Handle, Session
 from .._runtime.waiting import Deadline
 from .handles import ActorHandle, Description, attach
+from .keyed import KeyedHandle
 from .listing import name_of
 from .specs import ActorSpec
 
@@ -123,14 +124,22 @@ def lookup(name: str) -> Any:
     return found
 
 
-def kill(actor: ActorHandle | Supervisor | Iterable[ActorHandle], *, restart: bool = False) -> None:
+def kill(
+    actor: ActorHandle | KeyedHandle | Supervisor | Iterable[ActorHandle], *, restart: bool = False
+) -> None:
     """Ends an actor, or all actors of a supervisor or a group. Unanswered calls raise `ActorDiedError`.
 
-    With `restart`, one actor crashes instead, so it starts again if it has restarts left.
+    With `restart`, one actor crashes instead, so it starts again if it has restarts left. A keyed actor then
+    gives up the call that it is stuck in, and goes on with the next one from its last stored state.
     """
     if isinstance(actor, Iterable) and not isinstance(actor, str) and not restart:
         for child in reversed([*(actor.values() if isinstance(actor, Supervisor) else actor)]):
             kill(child, restart=restart)
+        return
+    if isinstance(actor, KeyedHandle):
+        if not restart:
+            raise TypeError("a key cannot end for good: pass `restart=True`, or let it call `exit_actor`")
+        actor._mobula_keys.kill(actor._mobula_key)
         return
     if not isinstance(actor, ActorHandle):
         takes = "with `restart` takes one actor" if restart else "takes an actor, a supervisor or a group"

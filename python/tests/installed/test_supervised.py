@@ -360,8 +360,29 @@ class Keys(WithNode):
         self.assertEqual(sorted(count for ((_, count),) in copied), list(range(1, 101)))
         self.assertIsNone(get(slow))
 
+    def test_the_keys_of_a_class_are_listed(self):
+        listed = Cart.options(name="listed")
+        get([listed.keyed(name).add.remote("tea") for name in ("bo", "anna/1")])
+        get(Cart.keyed("of another name").add.remote("tea"))
+        self.assertEqual(mobula.list_keys(listed), ["anna/1", "bo"])
+        get(listed.keyed("bo").forget.remote())
+        eventually(lambda: mobula.list_keys(listed) == ["anna/1"])
+
+    def test_a_stuck_key_goes_on_when_it_is_killed(self):
+        cart = Cart.keyed("stuck")
+        get(cart.add.remote("tea"))
+        stuck = cart.wait.remote(3600)
+        # A kill that overtakes the call ends a run that has nothing to do.
+        while not mobula.wait([stuck], timeout=0.2)[0]:
+            mobula.kill(cart, restart=True)
+        with self.assertRaises(mobula.MobulaError):
+            get(stuck)
+        self.assertEqual(get(cart.add.remote("milk")), ("stuck", 2))
+
     def test_mistakes_are_refused(self):
         for attempt, error in [
+            (lambda: mobula.kill(Cart.keyed("a")), "restart=True"),
+            (lambda: mobula.list_keys("Cart"), "takes a class"),
             (lambda: Cart.keyed(7), "must be a string"),
             (lambda: Cart.keyed("x" * 251), "up to 250 bytes"),
             (lambda: Cart.options(gpus=1).keyed("a"), "`gpus`"),

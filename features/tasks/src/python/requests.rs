@@ -13,6 +13,7 @@ use serde_json::json;
 use super::job::environment_of;
 use super::outbox::Loaded;
 use super::{metrics, reservations};
+use crate::actors::python::keyed;
 use crate::owner::Owner;
 use crate::owner::handle::{Handle, read};
 use crate::protocol::JobMsg;
@@ -40,6 +41,7 @@ impl Feature {
                     .to_string());
             }
             metrics::FEATURE => return metrics::record(&json).map(|()| "null".into()),
+            keyed::FEATURE => return keyed::answer(&node, &json).await,
             "actors" => return Ok(serde_json::to_string(&owner.list_actors().await)?),
             _ => {}
         }

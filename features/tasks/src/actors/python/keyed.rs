@@ -37,6 +37,18 @@ use crate::value::Value;
 /// The inputs of a call begin with its arguments, its class and its key. The state follows them.
 const KEY_INPUT: usize = 2;
 
+/// The name of the requests that [`answer`] takes.
+pub(crate) const FEATURE: &str = "keys";
+
+/// What a Python program asks about keys, which begin with the name of their class.
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum KeyRequest {
+    /// Lists the keys that begin with this, without it.
+    List(String),
+    Kill(String),
+}
+
 /// The actor of one key. An empty state stands for an instance that is yet to be constructed.
 pub(crate) struct PythonKey(Bytes);
 
@@ -53,6 +65,21 @@ protocol!(KeyMsg = "mobula.code.key/1");
 struct Router {
     owner: Arc<Owner>,
     job: ActorRef<JobMsg>,
+}
+
+/// Answers a [`KeyRequest`] in JSON.
+pub(crate) async fn answer(node: &Node, request: &[u8]) -> Result<String, Fault> {
+    match serde_json::from_slice(request)? {
+        KeyRequest::List(prefix) => {
+            let all = mobula_keyed::list::<PythonKey>(node).await?;
+            let keys = Vec::from_iter(all.iter().filter_map(|key| key.strip_prefix(&prefix)));
+            Ok(serde_json::to_string(&keys)?)
+        }
+        KeyRequest::Kill(key) => {
+            node.keyed::<PythonKey>(key).kill();
+            Ok("null".into())
+        }
+    }
 }
 
 /// Returns the source of a router for the calls of a job.
@@ -145,10 +172,28 @@ impl Actor for PythonKey {
     }
 
     async fn handle(&mut self, message: KeyMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
-        let KeyMsg::Call(job, Assignment { id, mut inputs, reply }) = message else {
-            return Ok(());
-        };
+        if let KeyMsg::Call(job, assignment) = message {
+            self.call(job, assignment, ctx).await?;
+        }
+        // A key without an instance is deleted, so that it is neither listed nor kept in memory.
+        if self.0.is_empty() {
+            ctx.stop();
+        }
+        Ok(())
+    }
 
+    fn checkpoint(&self) -> Option<Result<Bytes, Fault>> {
+        Some(Ok(self.0.clone()))
+    }
+}
+
+impl PythonKey {
+    async fn call(
+        &mut self,
+        job: ActorRef<JobMsg>,
+        Assignment { id, mut inputs, reply }: Assignment,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), Fault> {
         inputs.insert(inputs.len().min(KEY_INPUT + 1), Value::inline(self.0.clone()));
         let service = ActorService::of(&Node::of(ctx)?)?;
         // Boxed, because the task of every key has room for this future.
@@ -173,10 +218,6 @@ impl Actor for PythonKey {
             reply.send(Report::Finished(finished));
         }
         Ok(())
-    }
-
-    fn checkpoint(&self) -> Option<Result<Bytes, Fault>> {
-        Some(Ok(self.0.clone()))
     }
 }
 
