@@ -3,7 +3,7 @@
 //! Each version is an actor of its own. One that has not been started looks for the others before it
 //! takes a request. Its own row is committed by then, so of two versions that are started at the same
 //! time, at least one sees the other. That one deletes the other's row, which fences it, unless its
-//! start has been committed first.
+//! start has been committed first. A fenced one deletes nothing, or two could fence each other at every attempt.
 
 use mobula_keyed::limits::KEY_BYTES_MAX;
 use mobula_keyed::sharding::{self, Directory};
@@ -42,12 +42,14 @@ pub(super) async fn started_as(run: &Run) -> Option<Name> {
         let fence = |(other, _): &(&str, &str)| {
             sql!(
                 "DELETE FROM mobula_actor WHERE kind = $1 AND name = $2 AND status = 'idle'
-                 AND NOT EXISTS (SELECT 1 FROM mobula_record WHERE actor = mobula_actor.id)",
+                 AND NOT EXISTS (SELECT 1 FROM mobula_record WHERE actor = mobula_actor.id)
+                 AND EXISTS (SELECT 1 FROM mobula_actor own WHERE own.kind = $3 AND own.name = $2)",
                 *other,
                 &**name,
+                &**kind,
             )
         };
-        if versions.is_empty() {
+        if versions.is_empty() || run.check().await.is_err() {
             return None;
         }
         committer.execute(versions.iter().map(fence).collect()).await;
