@@ -29,7 +29,7 @@ pub struct Load {
 }
 
 /// How far a run has come.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Figures {
     pub entered: u64,
     pub counted: u64,
