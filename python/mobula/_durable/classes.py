@@ -75,6 +75,12 @@ def names_of(kind: type) -> frozenset[str]:
     return _texts(kind, "__former_names__", vars(kind).get("__former_names__", ())) | {stored_name(kind)}
 
 
+def first_name_of(kind: type) -> str:
+    """The oldest name that a class declares."""
+    former = vars(kind).get("__former_names__", ())
+    return str(next(iter(sorted(former) if isinstance(former, (set, frozenset)) else former), kind.__name__))
+
+
 def fields_of(value: Any) -> dict[str, Any] | None:
     """The fields of a dataclass or a model, and None for any other value."""
     kind: Any = type(value)
@@ -127,6 +133,13 @@ def class_beside(kind: type, name: str) -> type | None:
     """The dataclass or model with this name in the module of another class."""
     other = vars(sys.modules.get(kind.__module__, sys)).get(name)
     return other if is_record(other) else None
+
+
+def subclasses_of(kind: type) -> list[type]:
+    """The subclasses at any depth that the imported modules have under their names."""
+    direct: list[type] = type.__subclasses__(kind)
+    found = [it for it in direct if getattr(sys.modules.get(it.__module__), it.__name__, None) is it]
+    return found + [it for base in direct for it in subclasses_of(base)]
 
 
 @lru_cache(maxsize=1024)

@@ -1,60 +1,185 @@
-"""Compares a value with what was read from its stored form."""
+"""Compares a value with what was read from its stored form, by all that pickle would see in it."""
 
 from __future__ import annotations
 
+import pickle
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from datetime import datetime, time, timezone
+from itertools import count, repeat
+from pathlib import PurePath
 from typing import Any
+from uuid import UUID
 
-from .classes import PLAIN, SCALARS, fields_of
-from .reading import Mismatch
+from .attributes import attributes_of, stored_attribute
+from .classes import PLAIN, SCALARS, fields_of, is_record
+from .details import unset_keys
+from .names import add_attributes
+from .reading import Mismatch, Reader, Reading, Rules
 
 SEQUENCES = (list, tuple, deque)
 SETS = (set, frozenset)
+#: An object of exactly these classes holds nothing but its items.
+CONTAINERS = frozenset((list, dict, tuple, *SETS))
+ABSENT = object()
+
+#: The form and the key of a path, and what two containers have there.
+Part = tuple[str, Any, Any, Any]
 
 
-def compare(value: Any, rebuilt: Any) -> bool:
-    """Returns whether all parts have kept their types. Raises `Mismatch` at the first that has not survived.
+class RoundTrip:
+    """Reads a value from its stored form, to which it adds the attributes that would be lost.
 
-    A part may change its type if it stays equal, as 1 does as a float. A plain one may also become what its
-    annotation asks for, such as a dict a model.
+    Raises `Mismatch` if the value would not even be equal.
     """
-    kind = type(value)
-    is_same_type = kind is type(rebuilt)
-    if is_same_type and kind in SCALARS and value == rebuilt:
-        return True
-    if (parts := _parts(value, rebuilt)) is not None:
-        for form, key, part, rebuilt_part in parts:
-            try:
-                is_same_type &= compare(part, rebuilt_part)
-            except Mismatch as error:
-                raise error.within(form.format(key)) from None
-        return is_same_type
-    # A number of more than 64 bits is stored as 16 bytes, which a UUID would take.
-    is_wide = kind is int and value.bit_length() > 64
-    is_richer = kind in PLAIN and type(rebuilt) not in PLAIN and not is_wide
-    if is_richer or _is_equal(value, rebuilt):
-        return is_same_type
-    if is_same_type:
-        raise Mismatch("would come back with another value")
-    names = f"is of type {kind.__name__}, and would come back as {type(rebuilt).__name__}"
-    raise Mismatch(f"{names}: state its type in an annotation")
+
+    def __init__(self, value: Any, stored: Any, read: Reader, rules: Rules, may_add: bool = True) -> None:
+        self.reading = Reading(rules)
+        self.rebuilt = read(stored, self.reading)
+        self.has_same_types = True
+        #: What an equal value would lack.
+        self.losses: list[Mismatch] = []
+        #: The stored attributes by the ids of their records.
+        self.attributes: dict[int, dict[str, str]] = {}
+        # A record may hold anything, such as a client, which is not worth pickling.
+        if type(value) in PLAIN and not self.reading.records and _pickle_alike(value, self.rebuilt):
+            return
+        comparison = self._compare(value)
+        for record, name, it in comparison.lost_attributes if may_add else ():
+            if (text := stored_attribute(record, name, it, comparison.parts)) is not None:
+                self.attributes.setdefault(id(record), {})[name] = text
+        if self.attributes:
+            add_attributes(stored, self.attributes)
+            self.reading = Reading(rules)
+            self.rebuilt = read(stored, self.reading)
+            self._compare(value)
+
+    def _compare(self, value: Any) -> _Comparison:
+        comparison = _Comparison()
+        self.has_same_types, self.losses = comparison.compare(value, self.rebuilt), comparison.losses
+        return comparison
 
 
 def is_same(first: Any, second: Any) -> bool:
     """Whether two values are equal, and so are the types of all their parts."""
     try:
-        return compare(first, second)
+        return _Comparison().compare(first, second)
     except Mismatch:
         return False
 
 
-def _parts(value: Any, rebuilt: Any) -> list[tuple[str, Any, Any, Any]] | None:
-    """Pairs the parts of two containers, each with the form and the key of its path."""
-    parts: list[tuple[str, Any, Any, Any]]
+class _Comparison:
+    def __init__(self) -> None:
+        self.losses: list[Mismatch] = []
+        self.lost_attributes: list[tuple[Any, str, Any]] = []
+        #: The ids of the parts of the value that can be changed in place.
+        self.parts: set[int] = set()
+        # An attribute may refer to what is being compared. Holding the objects keeps their ids apart.
+        self._pairs: dict[tuple[int, int], tuple[Any, Any]] = {}
+
+    def compare(self, value: Any, rebuilt: Any) -> bool:
+        """Returns whether all parts have kept their types. Raises `Mismatch` at the first that is not equal.
+
+        A plain part may become what its annotation asks for, such as a dict a model. Whatever else
+        distinguishes two equal parts is a loss.
+        """
+        kind, known = type(value), len(self.losses)
+        is_same_type = kind is type(rebuilt)
+        if (parts := _parts(value, rebuilt)) is not None:
+            self._pairs[id(value), id(rebuilt)] = value, rebuilt
+            if not isinstance(value, (tuple, frozenset)):
+                self.parts.add(id(value))
+            is_same_type &= self._compare_parts(parts)
+        elif not _is_richer(value, rebuilt) and not _is_equal(value, rebuilt):
+            raise Mismatch("would come back with another value" if is_same_type else _retyped(value, rebuilt))
+        if kind in PLAIN:
+            return is_same_type
+        if kind is not type(rebuilt):
+            self.losses.append(Mismatch(_retyped(value, rebuilt)))
+        elif is_record(kind):
+            self._compare_rest(value, rebuilt)
+        elif kind not in CONTAINERS and is_same_type and len(self.losses) == known:
+            if value is not rebuilt and not self._has_same_state(value, rebuilt):
+                self.losses.append(Mismatch(_changed(value)))
+        return is_same_type
+
+    def _compare_parts(self, parts: Iterable[Part]) -> bool:
+        are_same_types, losses = True, self.losses
+        for form, key, part, again in parts:
+            if type(part) in SCALARS and type(part) is type(again) and part == again:
+                continue
+            known = len(losses)
+            try:
+                are_same_types &= self.compare(part, again)
+            except Mismatch as error:
+                raise error.within(form.format(key)) from None
+            if len(losses) > known:
+                losses[known:] = [it.within(form.format(key)) for it in losses[known:]]
+        return are_same_types
+
+    def _compare_rest(self, record: Any, rebuilt: Any) -> None:
+        """Compares what a record holds besides the values of its fields."""
+        if unset_keys(record) != unset_keys(rebuilt):
+            self.losses.append(Mismatch("would forget which of its fields were set"))
+        attributes, again = attributes_of(record), attributes_of(rebuilt)
+        for name in {**attributes, **again}:
+            # An attribute may be any object, whose `==` may raise anything.
+            with suppress(Exception):
+                if self._holds_same(attributes.get(name, ABSENT), again.get(name, ABSENT)):
+                    continue
+            remedy = "give it a type that can be stored, or leave it out in `__getstate__`"
+            self.losses.append(Mismatch(f"is no field, and would not come back: {remedy}", f".{name}"))
+            if name in attributes:
+                self.lost_attributes.append((record, name, attributes[name]))
+
+    def _holds_same(self, first: Any, second: Any) -> bool:
+        """Whether pickle would see no difference between two objects of any class."""
+        if first is second:
+            return True
+        first, second = _standard(first), _standard(second)
+        kind, pair = type(first), (id(first), id(second))
+        if pair in self._pairs:
+            return True
+        if kind is not type(second):
+            return False
+        if kind in SCALARS:
+            return _is_equal(first, second)
+        self._pairs[pair] = first, second
+        if kind not in CONTAINERS:
+            is_alike = self._has_same_state(first, second)
+        elif kind in SETS:
+            items = {it: it for it in second}
+            is_alike = first == second and all(self._holds_same(it, items[it]) for it in first)
+        else:
+            ours, theirs = (first.items(), second.items()) if kind is dict else (first, second)
+            is_alike = len(first) == len(second) and all(map(self._holds_same, ours, theirs))
+        if not is_alike:
+            del self._pairs[pair]
+        return is_alike
+
+    def _has_same_state(self, first: Any, second: Any) -> bool:
+        try:
+            return self._holds_same(_state(first), _state(second))
+        except Exception:
+            # Not even pickle can look into it.
+            return _is_equal(first, second)
+
+
+def _pickle_alike(value: Any, rebuilt: Any) -> bool:
+    """A quick proof that nothing is lost. It also fails if equal parts are shared differently."""
+    try:
+        return pickle.dumps(value) == pickle.dumps(rebuilt)
+    except Exception:
+        return False
+
+
+def _parts(value: Any, rebuilt: Any) -> Iterable[Part] | None:
+    """Pairs the parts of two containers."""
+    parts: list[Part]
     if isinstance(value, SEQUENCES) and isinstance(rebuilt, SEQUENCES) and len(value) == len(rebuilt):
         if not hasattr(value, "_fields") or hasattr(rebuilt, "_fields"):
-            return [("[{}]", index, it, again) for index, (it, again) in enumerate(zip(value, rebuilt))]
+            return zip(repeat("[{}]"), count(), value, rebuilt)
     elif isinstance(value, SETS) and isinstance(rebuilt, SETS) and value == rebuilt:
         items = {it: it for it in rebuilt}
         return [(".(an item)", None, it, items[it]) for it in value]
@@ -76,6 +201,40 @@ def _parts(value: Any, rebuilt: Any) -> list[tuple[str, Any, Any, Any]] | None:
 def _is_equal(value: Any, rebuilt: Any) -> bool:
     try:
         # Only NaN differs from itself.
-        return bool(value == rebuilt or (value != value and rebuilt != rebuilt))
+        if value == rebuilt or (value != value and rebuilt != rebuilt):
+            return True
+        # Python calls a local time that occurs twice unequal to every time in another zone.
+        is_aware = isinstance(value, datetime) and isinstance(rebuilt, datetime) and value.tzinfo is not None
+        return is_aware and not value - rebuilt
     except (ArithmeticError, TypeError, ValueError):
         return False
+
+
+def _is_richer(value: Any, rebuilt: Any) -> bool:
+    # A number of more than 64 bits is stored as 16 bytes, which a UUID would take.
+    is_wide = type(value) is int and value.bit_length() > 64
+    return type(value) in PLAIN and type(rebuilt) not in PLAIN and not is_wide
+
+
+def _state(value: Any) -> Any:
+    """What pickle would store of an object."""
+    if isinstance(value, (PurePath, UUID)):
+        # These also remember how they were made, which is no part of their value.
+        return str(value)
+    return [list(it) if isinstance(it, Iterator) else it for it in value.__reduce_ex__(4)]
+
+
+def _standard(value: Any) -> Any:
+    """pydantic has a class of its own for fixed offsets, which stands for that of Python."""
+    return timezone(value.utcoffset(None)) if type(value).__name__ == "TzInfo" else value
+
+
+def _retyped(value: Any, rebuilt: Any) -> str:
+    names = f"is of type {type(value).__name__}, and would come back as {type(rebuilt).__name__}"
+    return f"{names}: state its type in an annotation"
+
+
+def _changed(value: Any) -> str:
+    if isinstance(value, (datetime, time)):
+        return "would come back with an offset in place of its time zone: use a `zoneinfo.ZoneInfo`"
+    return f"would come back as an equal {type(value).__name__} that holds something else"

@@ -175,7 +175,11 @@ class WorkflowHandle(Generic[T]):
 
     def _published(self, name: str, kind: Any, text: str | None) -> Any:
         try:
-            return None if text is None else values.decode_sent(b64decode(text), kind, is_new=True)
+            return (
+                None
+                if text is None
+                else values.decode_sent(b64decode(text), kind, is_new=True, is_output=True)
+            )
         except Mismatch as error:
             raise WorkflowError(f"the published value {name!r} is no {name_of(kind)}: {error}") from None
 
@@ -185,7 +189,7 @@ class WorkflowHandle(Generic[T]):
 
     def _output(self, text: str) -> T:
         try:
-            output: T = values.decode(b64decode(text), self._returns)
+            output: T = values.decode(b64decode(text), self._returns, is_output=True)
         except Mismatch as error:
             raise WorkflowError(
                 f"the output of {self.id!r} is no {name_of(self._returns)}: {error}"

@@ -6,7 +6,7 @@ They belong to the object that was read with them, wherever the code moves it, a
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
 from typing import Any
 
@@ -45,12 +45,12 @@ class Kept:
         new = [it for key, it in present.items() if key not in self._records]
         records = {key: self._records.get(key) or Record(it, {}) for key, it in present.items()}
         holders = _holders_of_values(new) if gone else {}
-        for original, unknown in gone:
+        for original, unknown, unset in gone:
             copies = _copies_of(original, holders) or _only_successor(original, gone, new)
             if len(copies) > 1 or (copies and records[id(copies[0])].unknown):
                 raise _unclear(original, unknown)
             for copy in copies:
-                records[id(copy)] = Record(copy, unknown)
+                records[id(copy)] = Record(copy, unknown, unset)
         self._records = records
 
     def add_to(self, stored: dict[Any, Any], value: Any) -> None:
@@ -60,6 +60,11 @@ class Kept:
             # A `TypedDict` holds such keys itself, but without the names of their classes.
             if type(value) is not dict or (key in value and value[key] == bare(it)):
                 stored[key] = it
+
+    def unset_of(self, value: Any) -> Sequence[str]:
+        """The unknown fields of an object that were not set in the model that has written them."""
+        record = self._records.get(id(value))
+        return record.unset if record else ()
 
 
 def _objects_in(value: Any) -> Iterator[Any]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import typing
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from enum import Enum
 from typing import Any, Callable, get_args, get_origin
@@ -28,8 +28,9 @@ from .classes import (
     past_of,
 )
 from .model_types import Members, classes_in, field_types, members_in, options_of, stored_names
-from .names import EXTRA, Named, as_named, bare
+from .names import EXTRA, Named, as_named, bare, named_parts
 from .reading import Doubt, Mismatch, Reader, Reading, other_class
+from .waivers import waive_for
 
 ReaderOf = Callable[[Any], Reader]
 
@@ -41,22 +42,30 @@ def model_reader(kind: Any, reader_of: ReaderOf) -> Reader:
         reading.content(stored, kind)
         inner = Reading(reading.rules)
         stored = _Preparation(inner, reader_of).prepared(kind, stored)
-        model = _validated(kind, bare(stored))
-        _Review(inner, reader_of).record(model, stored)
+        model, waived = _validated(kind, stored, inner)
+        _Review(inner, reader_of, waived).record(model, stored)
         reading.adopt(inner)
-        return model
+        return reading.restored(model, stored)
 
     return read
 
 
-def _validated(kind: Any, plain: Any) -> Any:
+def _validated(kind: Any, stored: Any, reading: Reading) -> tuple[Any, Collection[str]]:
+    """Returns the model, and the checks that it has not passed."""
     try:
-        return kind.model_validate_json(json.dumps(plain))
+        text = json.dumps(bare(stored))
+        try:
+            return kind.model_validate_json(text), ()
+        except Exception:
+            if (waiver := reading.waiver(stored)) is None:
+                raise
+        reading.has_waived = True
+        return waiver.model(kind, text), waiver.used
     except TypeError:
         raise Mismatch(f"has bytes, which a {kind.__name__} stores as text") from None
     except ValueError as error:
         first = typing.cast(Any, error).errors(include_url=False, include_input=False)[0]
-        path = "".join(f"[{it}]" if isinstance(it, int) else f".{it}" for it in first["loc"])
+        path = "".join(f"[{it}]" if isinstance(it, int) else f".{it}" for it in first["loc"] if it != "")
         raise Mismatch(f"is refused by {kind.__name__}: {first['msg']}", path) from None
 
 
@@ -123,12 +132,14 @@ class _Preparation:
 
 
 class _Review:
-    """Follows a model to correct the members of its unions, and to find the fields that were not read."""
+    """Follows a model to correct the members of its unions, restore details and find unread fields."""
 
-    def __init__(self, reading: Reading, reader_of: ReaderOf) -> None:
-        self.reading, self.reader_of = reading, reader_of
+    def __init__(self, reading: Reading, reader_of: ReaderOf, waived: Collection[str]) -> None:
+        self.reading, self.reader_of, self.waived = reading, reader_of, waived
 
     def record(self, record: Any, stored: Any) -> None:
+        if self.waived:
+            waive_for(record, self.waived)
         kind: Any = type(record)
         content = stored.content if type(stored) is Named else stored
         is_instance = self.reading.rules.has_names and type(stored) is Named
@@ -149,7 +160,9 @@ class _Review:
         try:
             if (member := self._other_member(value, stored, members, is_named)) is not None:
                 return self._read_as(member, stored)
-            return value if type(value) in SCALARS else self._parts(value, stored, members, is_named)
+            if type(value) in SCALARS:
+                return value
+            return self.reading.restored(self._parts(value, stored, members, is_named), stored)
         except Mismatch as error:
             raise error.within(path) from None
 
@@ -183,19 +196,24 @@ class _Review:
             for key, key_in_place in zip(list(value), content):
                 part = content[key if key in content else key_in_place]
                 value[key] = self._at(f"[{key!r}]", value[key], part, members, is_named)
+            if any(type(key) is Named and key.details for key in content):
+                entries = [
+                    (self.reading.restored(key, it), value.pop(key)) for key, it in zip(list(value), content)
+                ]
+                value.update(entries)
         elif isinstance(value, (set, frozenset)) and type(content) is list:
             return self._set(value, content, members, is_named)
         elif isinstance(value, (list, tuple, deque)) and type(content) is list and len(value) == len(content):
             pairs = enumerate(zip(value, content))
             items = [self._at(f"[{at}]", it, part, members, is_named) for at, (it, part) in pairs]
-            if type(stored) is Named and stored.maxlen is not None and type(value) is deque:
-                return deque(items, stored.maxlen)
             if any(it is not before for it, before in zip(items, value)):
                 return getattr(value, "_make", type(value))(items)
         return value
 
     def _set(self, value: Any, content: list[Any], members: Members, is_named: bool) -> Any:
         """A set has lost the order of its stored items, so records and named members are read again."""
+        if any(it.details for it in named_parts(content)) and (paired := _in_order(value, content)):
+            return type(value)(self._at(".(an item)", it, part, members, is_named) for it, part in paired)
         kinds, items = {type(it) for it in value}, []
         for part in content:
             name = part.name if type(part) is Named else type(part).__name__ if is_named else None
@@ -209,6 +227,16 @@ class _Review:
         again = self.reading.as_set(type(value), items)
         # A validator of the model may have changed the set.
         return again if members or again == value else value
+
+
+def _in_order(items: Collection[Any], content: list[Any]) -> list[tuple[Any, Any]]:
+    """Pairs the items of a set with their stored forms. The result is empty unless each has its own."""
+    from pydantic_core import to_jsonable_python
+
+    with suppress(KeyError, ValueError):
+        by_form = {repr(to_jsonable_python(it)): it for it in items}
+        return [(by_form.pop(repr(bare(part))), part) for part in content]
+    return []
 
 
 def _differences(record: Any, stored: dict[Any, Any], is_named: bool) -> tuple[dict[Any, Any], list[str]]:

@@ -5,9 +5,10 @@ does not know them ignores. It is a map that may have these entries:
 
 - "classes" and "members": for each name, the places of its values. A member belongs to a union.
 - "maxlen": the place and the bound of each deque that has one.
+- "details": pairs of the other details, which `details.py` describes, and the places of their values.
 
 Places number the values in the order in which they are written, keys included, and a name takes a number of
-its own before its value. Each place of a name is given as its distance from the one before.
+its own before its value. Each place in a list of places is given as its distance from the one before.
 
 In JSON that is sent to a workflow, a name is the key `__class__` of an object. Any other value is
 wrapped, under the key `__value__`.
@@ -16,11 +17,12 @@ wrapped, under the key `__value__`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from itertools import accumulate, count
 from typing import TYPE_CHECKING, Any
 
 from .classes import SCALARS, fields_of, is_root_model, keys_of, stored_name
+from .details import Details, details_of
 
 if TYPE_CHECKING:
     from .kept import Kept
@@ -29,22 +31,34 @@ CLASS, VALUE = "__class__", "__value__"
 #: Stands for the class of a value that a model with `extra="allow"` holds outside its fields.
 EXTRA = "(extra)"
 COLLECTIONS = (list, tuple, deque, set, frozenset)
+NO_DETAILS: Details = {}
 
 
 class Named:
     """A part of a stored value, with the name of its class."""
 
-    __slots__ = ("content", "is_member", "maxlen", "name", "source")
+    __slots__ = ("content", "details", "is_member", "name", "origin", "source")
 
-    def __init__(self, name: str, content: Any, is_member: bool = False, maxlen: int | None = None) -> None:
-        self.name, self.content, self.maxlen = name, content, maxlen
+    def __init__(
+        self,
+        name: str,
+        content: Any,
+        is_member: bool = False,
+        details: Details | None = None,
+        origin: int = 0,
+    ) -> None:
+        self.name, self.content = name, content
+        #: Several parts may share them, so they are replaced and never changed.
+        self.details = details or NO_DETAILS
+        #: The id of the object that is being written.
+        self.origin = origin
         #: Whether it has to be read as a class of this name. Otherwise the name only helps to choose one.
         self.is_member = is_member
         self.source: Named | None = None
 
     def holding(self, content: Any) -> Named:
         """Returns a copy with other content."""
-        copy = Named(self.name, content, self.is_member, self.maxlen)
+        copy = Named(self.name, content, self.is_member, self.details)
         copy.source = self
         return copy
 
@@ -55,7 +69,7 @@ class Named:
 
 
 def with_names(value: Any, plain: Any, kept: Kept | None = None) -> Any:
-    """Adds the names of classes, and the fields that are `kept`, to the plain form of a value."""
+    """Adds the names of classes, the details and the fields that are `kept` to the plain form of a value."""
     kind = type(value)
     if kind in SCALARS:
         return plain
@@ -64,7 +78,37 @@ def with_names(value: Any, plain: Any, kept: Kept | None = None) -> Any:
         kept.add_to(content, value)
     if kind is list or kind is dict:
         return content
-    return Named(stored_name(kind), content, maxlen=value.maxlen if kind is deque else None)
+    details = details_of(value)
+    if kept is not None and (unset := kept.unset_of(value)):
+        details = {**details, "unset": sorted([*details.get("unset", ()), *unset])}
+    return Named(stored_name(kind), content, False, details, id(value))
+
+
+def named_parts(stored: Any) -> Iterator[Named]:
+    """Yields the parts that have a name, at any depth."""
+    pending = [stored]
+    while pending:
+        part = pending.pop()
+        if type(part) is Named:
+            yield part
+            pending.append(part.content)
+        elif type(part) is dict:
+            pending += *part, *part.values()
+        elif _has_parts(part):
+            pending += part
+
+
+def add_attributes(stored: Any, attributes: Mapping[int, dict[str, str]]) -> None:
+    """Adds stored attributes, given by the ids of their records, to the result of `with_names`."""
+    for part in named_parts(stored) if attributes else ():
+        if part.origin in attributes:
+            part.details = {**part.details, "attributes": attributes[part.origin]}
+
+
+def drop_details(stored: Any) -> None:
+    """Leaves only the bounds of deques and the waived checks, without which a value would not work."""
+    for part in named_parts(stored):
+        part.details = {key: it for key, it in part.details.items() if key in ("maxlen", "waived")}
 
 
 def bare(stored: Any) -> Any:
@@ -94,17 +138,25 @@ def as_named(stored: Any) -> Named | None:
 def table_of(stored: Any) -> dict[str, Any]:
     """Returns what follows the value in MessagePack."""
     table: dict[str, Any] = {}
-    pending, place, latest = [stored], 0, dict[Any, int]()
+    pending, place = [stored], 0
+    latest: dict[Any, int] = {}
+    detailed: dict[str, tuple[Details, list[int]]] = {}
     while pending:
         part = pending.pop()
-        if type(part) is Named:
+        if type(part) in SCALARS:
+            pass
+        elif type(part) is Named:
             entry = "members" if part.is_member else "classes"
             table.setdefault(entry, {}).setdefault(part.name, []).append(
                 place - latest.get((entry, part.name), 0)
             )
             latest[entry, part.name] = place
-            if part.maxlen is not None:
-                table.setdefault("maxlen", []).append([place, part.maxlen])
+            if "maxlen" in part.details:
+                table.setdefault("maxlen", []).append([place, part.details["maxlen"]])
+            elif part.details:
+                text = repr(part.details)
+                detailed.setdefault(text, (part.details, []))[1].append(place - latest.get(text, 0))
+                latest[text] = place
             pending.append(part.content)
         elif type(part) is dict:
             for key, it in reversed(part.items()):
@@ -114,6 +166,8 @@ def table_of(stored: Any) -> dict[str, Any]:
         elif type(part) in (list, tuple):
             place += len(part)
         place += 1
+    if detailed:
+        table["details"] = [list(it) for it in detailed.values()]
     return table
 
 
@@ -125,12 +179,14 @@ def with_table(plain: Any, table: dict[str, Any]) -> Any:
         for name, distances in table.get(entry, {}).items()
         for place in accumulate(distances)
     }
-    places, bounds = count(), dict(table.get("maxlen", ()))
+    details = {place: it for it, distances in table.get("details", ()) for place in accumulate(distances)}
+    details.update({place: {"maxlen": bound} for place, bound in table.get("maxlen", ())})
+    places = count()
 
     def named(part: Any) -> Any:
         if (place := next(places)) in names:
             name, is_member = names[place]
-            return Named(name, named(part), is_member, bounds.get(place))
+            return Named(name, named(part), is_member, details.get(place))
         if type(part) is dict:
             return {named(key): named(it) for key, it in part.items()}
         return type(part)(map(named, part)) if type(part) in (list, tuple) else part

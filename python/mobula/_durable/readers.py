@@ -6,15 +6,18 @@ import collections
 import collections.abc
 import dataclasses
 import datetime
+import sys
 import typing
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
-from pathlib import PurePath
-from typing import Any, Callable, get_args, get_origin
+from pathlib import Path, PurePath
+from types import GenericAlias, SimpleNamespace
+from typing import Any, Callable, get_args, get_origin, get_type_hints
 from uuid import UUID
 
-from .classes import UNIONS, hints_of, is_model, keys_of, name_of, names_of, past_of
+from .attributes import Unstated
+from .classes import UNIONS, hints_of, is_model, keys_of, name_of, names_of, past_of, subclasses_of
 from .comparison import SETS
 from .models import model_reader
 from .names import Named, as_named, bare, has_names
@@ -54,6 +57,8 @@ def _make_reader(kind: Any) -> Reader:
     origin, arguments = get_origin(kind) or kind, get_args(kind)
     if kind is Any or kind is object or isinstance(kind, typing.TypeVar):
         return _any
+    if kind is Unstated:
+        return _as_stored
     if kind is None or kind is type(None):
         return _literal((None,))
     if origin is typing.Annotated:
@@ -66,7 +71,7 @@ def _make_reader(kind: Any) -> Reader:
     if hasattr(kind, "__supertype__"):
         return reader_of(kind.__supertype__)
     if type(origin).__name__ == "TypeAliasType":
-        return lambda stored, reading: reader_of(origin.__value__)(stored, reading)
+        return lambda stored, reading: _aliased(origin)(stored, reading)
     if isinstance(origin, type) and (reader := _class_reader(origin, arguments)):
         names_of(origin)
         return reader
@@ -105,6 +110,25 @@ def _any(stored: Any, reading: Reading) -> Any:
     return bare(stored) if reading.rules.has_names else stored
 
 
+def _as_stored(stored: Any, reading: Reading) -> Any:
+    """Reads a value as the standard class whose name it has."""
+    name = stored.name if type(stored) is Named else type(stored).__name__
+    if stored is not None and name not in STANDARD:
+        raise Mismatch(f"is of type {name}, which needs an annotation")
+    return stored if stored is None else reader_of(STANDARD[name])(stored, reading)
+
+
+@lru_cache(maxsize=1024)
+def _aliased(alias: Any) -> Reader:
+    """The value of an alias may have the names of types as text, including its own."""
+    holder: Any = SimpleNamespace(__annotations__={"value": alias.__value__})
+    module = vars(sys.modules.get(alias.__module__, sys))
+    try:
+        return reader_of(get_type_hints(holder, module, {alias.__name__: alias})["value"])
+    except NameError as error:
+        raise TypeError(f"{alias.__name__} refers to an unknown type ({error})") from None
+
+
 def _expect(value: Any, forms: tuple[type, ...], wanted: str) -> Any:
     if type(value) not in forms:
         # A root model holds a value that has a name of its own.
@@ -121,7 +145,7 @@ def _scalar(kind: type, forms: tuple[type, ...], convert: Convert) -> Reader:
             return stored
         value = _expect(reading.content(stored, kind), forms, kind.__name__)
         try:
-            return convert(value)
+            return reading.restored(convert(value), stored)
         except (ArithmeticError, KeyError, TypeError, ValueError):
             raise Mismatch(f"is no valid {kind.__name__}") from None
 
@@ -163,13 +187,11 @@ def _collection(kind: type, item: Reader) -> Reader:
                 items.append(item(it, reading))
         except Mismatch as error:
             raise error.within(f"[{len(items)}]") from None
-        if kind is collections.deque and type(stored) is Named and stored.maxlen is not None:
-            reading.needs_names = True
-            return collections.deque(items, stored.maxlen)
         try:
-            return reading.as_set(kind, list(map(_frozen, items))) if kind in SETS else kind(items)
+            made = reading.as_set(kind, list(map(_frozen, items))) if kind in SETS else kind(items)
         except TypeError as error:
             raise Mismatch(f"is no valid {kind.__name__}: {error}") from None
+        return reading.restored(made, stored)
 
     return read
 
@@ -249,21 +271,37 @@ def _dataclass(kind: Any) -> Reader:
     later = [field.name for field in dataclasses.fields(kind) if not field.init]
 
     def read(stored: Any, reading: Reading) -> Any:
+        if (
+            type(stored) is Named
+            and stored.name not in names_of(kind)
+            and (variant := _variant(kind, stored))
+        ):
+            return reader_of(variant)(stored, reading)
         content = past.updated(_expect(reading.content(stored, kind), (dict,), kind.__name__))
         fields = _read_fields(kind, content, reading)
+        arguments = {name: it for name, it in fields.items() if name not in later} if later else fields
         try:
-            made = kind(
-                **({name: it for name, it in fields.items() if name not in later} if later else fields)
-            )
+            made = reading.constructed(kind, arguments, stored)
         except (TypeError, ValueError) as error:
             raise Mismatch(f"is no valid {kind.__name__}: {error}") from None
         for name in later:
             if name in fields:
                 object.__setattr__(made, name, fields[name])
         reading.note_fields(made, stored, content, keys)
-        return made
+        return reading.restored(made, stored)
 
     return read
+
+
+def _variant(kind: Any, stored: Named) -> type | None:
+    """The subclass with the same fields that was or is being written in place of a dataclass."""
+    if not stored.origin and "is_variant" not in stored.details:
+        return None
+    found = {it for it in subclasses_of(kind) if stored.name in names_of(it) and keys_of(it) == keys_of(kind)}
+    if len(found) != 1:
+        return None
+    stored.details = {**stored.details, "is_variant": True}
+    return found.pop()
 
 
 def _named_tuple(kind: Any) -> Reader:
@@ -321,4 +359,11 @@ FORMS: dict[type, tuple[tuple[type, ...], Convert]] = {
     datetime.timedelta: ((dict,), _duration),
     Decimal: ((str, int), Decimal),
     UUID: ((bytes, str), lambda value: UUID(bytes=value) if type(value) is bytes else UUID(value)),
+}
+#: The types that need no annotation in an attribute, by their stored names.
+STANDARD: dict[str, Any] = {
+    **{kind.__name__: kind for kind in (*FORMS, Path)},
+    **{kind.__name__: GenericAlias(kind, Unstated) for kind in (list, *SETS, collections.deque)},
+    **{kind.__name__: GenericAlias(kind, (Unstated, Unstated)) for kind in MAPPINGS},
+    "tuple": tuple[Unstated, ...],
 }

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Any, Callable, NamedTuple
 
+from .attributes import restore_attributes
 from .classes import class_beside, is_record, names_of, past_of
-from .names import Named, as_named
+from .details import with_details
+from .names import Named, as_named, named_parts
 from .shapes import may_hold
+from .waivers import Waiver, waive_for
 
 
 class Mismatch(Exception):
@@ -34,6 +37,8 @@ class Rules(NamedTuple):
     is_new: bool = False
     #: Whether a field that seems to be renamed is only worth a warning.
     is_lenient: bool = False
+    #: Whether it has passed the checks of its classes before, so that they can no longer refuse it.
+    is_accepted: bool = False
 
 
 class Record(NamedTuple):
@@ -41,10 +46,12 @@ class Record(NamedTuple):
 
     value: Any
     unknown: dict[Any, Any]
+    #: Those of them that were not set.
+    unset: Sequence[str] = ()
 
 
 class Reading:
-    __slots__ = ("doubts", "is_exact", "members", "needs_names", "records", "rules")
+    __slots__ = ("doubts", "has_waived", "is_exact", "members", "needs_names", "records", "rules")
 
     def __init__(self, rules: Rules, is_exact: bool = False) -> None:
         self.rules = rules
@@ -57,6 +64,8 @@ class Reading:
         self.doubts: list[str] = []
         #: Whether the value would be read differently without its names.
         self.needs_names = False
+        #: Whether a record has been built despite one of its checks.
+        self.has_waived = False
 
     def adopt(self, trial: Reading) -> None:
         """Takes over what the reading of one member of a union has found."""
@@ -64,6 +73,7 @@ class Reading:
         self.records += trial.records
         self.doubts += trial.doubts
         self.needs_names |= trial.needs_names
+        self.has_waived |= trial.has_waived
 
     def content(self, stored: Any, kind: type) -> Any:
         """Returns a value without its name. Raises `Mismatch` if that rules out this class."""
@@ -79,6 +89,35 @@ class Reading:
         elif self.is_exact:
             self.members.append(named)
         return named.content
+
+    def restored(self, value: Any, stored: Any) -> Any:
+        """Returns a value that was read from its plain form, with the details that are stored beside that."""
+        if type(stored) is not Named or not stored.details:
+            return value
+        kind: Any = type(value)
+        self.needs_names = True
+        if "attributes" in stored.details and stored.name in names_of(kind):
+            restore_attributes(value, stored.details["attributes"], self.doubts)
+        return with_details(value, stored.details, self.doubts)
+
+    def waiver(self, stored: Any) -> Waiver | None:
+        """Says which checks this record need not pass. None if it has to pass all."""
+        if self.rules.is_accepted:
+            return Waiver(None)
+        checks = {check for part in named_parts(stored) for check in part.details.get("waived", ())}
+        return Waiver(checks) if checks else None
+
+    def constructed(self, kind: Any, arguments: dict[str, Any], stored: Any) -> Any:
+        """Calls a dataclass, and raises what that raises unless its checks are waived."""
+        try:
+            return kind(**arguments)
+        except Exception:
+            waiver = self.waiver(stored)
+            if waiver is None or (made := waiver.dataclass(kind, arguments)) is None:
+                raise
+        self.has_waived = True
+        waive_for(made, waiver.used)
+        return made
 
     def check_other_name(self, named: Named, kind: type) -> None:
         """Raises `Mismatch` unless a value that was stored as another class may be read as this one."""
@@ -104,7 +143,8 @@ class Reading:
 
     def note(self, record: Any, stored: Any, unknown: dict[Any, Any], missing: Collection[str]) -> None:
         """Notes a record that has been read. Raises `Doubt` if one of its fields seems to be renamed."""
-        self.records.append(Record(record, unknown))
+        unset = stored.details.get("unset", ()) if unknown and type(stored) is Named else ()
+        self.records.append(Record(record, unknown, [key for key in unset if key in unknown]))
         if not unknown:
             return
         kind: Any = type(record)

@@ -71,7 +71,7 @@ class Reader:
             return StreamEvent(position, "retry", writer=event["Retry"]["writer"])
         item = event["Item"]
         try:
-            value = values.decode_sent(bytes(item["value"]), self.kind, is_new=True)
+            value = values.decode_sent(bytes(item["value"]), self.kind, is_new=True, is_output=True)
         except Exception as error:
             raise WorkflowError(f"item {position} is {values.problem_of(error, self.kind)}") from None
         return StreamEvent(position, "item", value, item["step"], item["writer"])

@@ -78,15 +78,19 @@ def _left_for(named: Named, members: list[Option], error: Mismatch) -> list[Opti
 
 def _best_fit(members: list[Option], stored: Any, reading: Reading, is_exact: bool) -> Fit:
     fits: list[Fit] = []
+    waived: list[Fit] = []
     errors: list[Mismatch] = []
     for kind, reader in members:
         trial = Reading(reading.rules, is_exact)
         try:
-            fits.append(Fit(kind, reader(stored, trial), trial))
+            fit = Fit(kind, reader(stored, trial), trial)
+            (waived if trial.has_waived else fits).append(fit)
         except Mismatch as error:
             errors += [] if fits else [error]
         if fits and not reading.rules.is_sent:
             break
+    # The checks of the members may be all that tells them apart.
+    fits = fits or waived
     doubt = next((it for it in errors if isinstance(it, Doubt)), None)
     if doubt is not None and (not fits or fits[0].ignored_fields() or _is_plain(fits[0], stored)):
         raise doubt

@@ -1,14 +1,16 @@
 """The values of workflows and entities, as they are stored: MessagePack with the names of fields.
 
 This is a stored format. Nothing is pickled, so Rust and `mobula flows show` can read all of it. The names of
-classes follow the value, as `names.py` describes.
+classes and the details follow the value, as `names.py` describes.
 
 Invariants:
-- **PV-1** A value comes back from its declared type as it went in, or is refused when it goes in.
+- **PV-1** A value comes back from its declared type with all that pickle would see in it. When it goes in, it
+  is refused if it would not even be equal, and anything else that it would lose is logged.
 - **PV-2** A member of a union comes back as its own class, or is refused.
 - **PV-3** A state keeps the stored fields that the code does not know, and reading it changes nothing.
 - **PV-4** A field does not get its default while the stored value has one that may be its former name.
   A value of format 1 gets a warning instead.
+- **PV-5** A value that was accepted stays readable, whatever the checks of its classes say later.
 """
 
 from __future__ import annotations
@@ -19,34 +21,50 @@ import logging
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Mapping
 from copy import copy as shallow_copy
+from datetime import datetime, time
 from functools import lru_cache, partial
 from types import SimpleNamespace
-from typing import Any, Callable, get_type_hints
+from typing import Any, Callable, NamedTuple, get_type_hints
 
 from .._process import forms, pack
 from .._process.values import Unsendable
 from .._runtime.errors import SerializationError
 from .classes import SCALARS, is_model, name_of
 from .classes import fields_of as _fields
-from .comparison import compare
+from .comparison import RoundTrip
 from .errors import described
 from .kept import Kept
 from .limits import VALUE_BYTES_MAX, checked_name
-from .names import COLLECTIONS, Named, table_of, with_names, with_table
+from .names import COLLECTIONS, Named, add_attributes, drop_details, table_of, with_names, with_table
 from .readers import reader_of
 from .reading import Mismatch, Reading, Rules
+from .waivers import waive_for, waived_for
 
 # A value on its way in is checked like one that somebody has sent, since it may be a dict for a class.
 GOING_IN = Rules(has_names=True, is_sent=True, is_new=True)
-STORED_WITH_NAMES = Rules(has_names=True)
+STORED_WITH_NAMES = Rules(has_names=True, is_accepted=True)
 # The code that has written format 1 had no way to declare what became of a field.
-STORED_IN_FORMAT_1 = Rules(is_lenient=True)
+STORED_IN_FORMAT_1 = Rules(is_lenient=True, is_accepted=True)
+OUTPUT_WITHOUT_NAMES = Rules(is_lenient=True)
+
+NO_ROOM = Mismatch(
+    "is so near the limit of its size that time zones, unset fields and attributes are left out"
+)
 
 Warn = Callable[[str], Any]
 
 
+class _Checked(NamedTuple):
+    data: bytes
+    names: bytes
+    #: Whether the value would be read differently without its names.
+    needs_names: bool
+    #: The stored attributes by the ids of their records.
+    attributes: dict[int, dict[str, str]]
+
+
 def encode(value: Any, kind: Any, what: str, limit: int = VALUE_BYTES_MAX, kept: Kept | None = None) -> bytes:
-    """Raises `SerializationError` unless the value would be the same after it is read as a `kind` (PV-1).
+    """Raises `SerializationError` unless the value would be equal after it is read as a `kind` (PV-1).
 
     `what` names the value in that error. `kept` is from the `decode_state` that has returned the value.
     """
@@ -55,18 +73,18 @@ def encode(value: Any, kind: Any, what: str, limit: int = VALUE_BYTES_MAX, kept:
             return _encoded(value, what, limit)
     if kind is float and type(value) is int and value.bit_length() <= 53:
         return packed(float(value))
-    data, names, are_needed = _checked(value, kind, what, limit, kept)
+    data, names, are_needed, _ = _checked(value, kind, what, limit, kept)
     if not are_needed and len(data) + len(names) > limit:
         return data
     return _within(limit, data + names, what)
 
 
 def encode_argument(value: Any, kind: Any, what: str) -> bytes:
-    """Like `encode`, but names classes only where the value needs it.
+    """Like `encode`, but adds names and details only where the value needs them.
 
-    The bytes of a call identify it among those with an idempotency key, so they must not vary by release.
+    The bytes of a call identify it among those with an idempotency key, so they must not vary needlessly.
     """
-    data, names, are_needed = _checked(value, kind, what, VALUE_BYTES_MAX, None)
+    data, names, are_needed, _ = _checked(value, kind, what, VALUE_BYTES_MAX, None)
     return _within(VALUE_BYTES_MAX, data + names, what) if are_needed else data
 
 
@@ -75,10 +93,27 @@ def encode_untyped(value: Any, what: str) -> bytes:
     if _fields(value) is not None:
         return encode(value, type(value), what)
     data = _encoded(value, what)
-    _check_parts(value, what)
+    attributes: dict[int, dict[str, str]] = {}
+    _check_parts(value, what, attributes)
+    stored = with_names(value, unpacked(data))
+    add_attributes(stored, attributes)
     # Even an empty table tells the receiver something: that every part is a plain value.
-    names = packed(table_of(with_names(value, unpacked(data))))
+    names = packed(table := table_of(stored))
+    if "details" in table and len(data) + len(names) > VALUE_BYTES_MAX:
+        drop_details(stored)
+        names = packed(table_of(stored))
+        report_losses(what, [NO_ROOM])
     return _within(VALUE_BYTES_MAX, data + names, what)
+
+
+def encode_whole(value: Any, kind: Any) -> bytes:
+    """Encodes an attribute, without attributes of its own. Raises unless it would lose nothing."""
+    data = _encoded(value, "it")
+    stored = with_names(value, unpacked(data))
+    trip = RoundTrip(value, stored, reader_of(kind), GOING_IN, may_add=False)
+    if trip.losses:
+        raise trip.losses[0]
+    return data + packed(table_of(stored))
 
 
 def encode_signal(name: str, value: Any) -> bytes:
@@ -98,16 +133,18 @@ def unpacked(data: bytes) -> Any:
     return _read(data, 0)[0]
 
 
-def decode(data: bytes, kind: Any, warn: Warn | None = None) -> Any:
+def decode(data: bytes, kind: Any, warn: Warn | None = None, *, is_output: bool = False) -> Any:
     """Reads what `encode` has written. Raises `Mismatch` if the value is no `kind`.
 
-    `warn`, or else the log, is told about fields that may have been renamed (PV-4).
+    `warn`, or else the log, is told about fields that may have been renamed (PV-4). A value that `is_output`
+    of a workflow has to pass the checks of its classes unless it has names, since Rust may have written it.
     """
     plain, end = _read(data, 0)
     if kind is Any or (type(plain) is kind and kind in SCALARS and end == len(data)):
         return plain
     stored, has_names = _with_names(plain, data[end:])
-    return _read_stored(stored, kind, Reading(STORED_WITH_NAMES if has_names else STORED_IN_FORMAT_1), warn)
+    rules = STORED_WITH_NAMES if has_names else OUTPUT_WITHOUT_NAMES if is_output else STORED_IN_FORMAT_1
+    return _read_stored(stored, kind, Reading(rules), warn)
 
 
 def decode_argument(data: bytes, kind: Any) -> Any:
@@ -115,24 +152,28 @@ def decode_argument(data: bytes, kind: Any) -> Any:
     if kind is Any:
         return unpacked(data)
     stored, has_names = _stored(data)
-    return _read_stored(stored, kind, Reading(Rules(has_names)), None)
+    return _read_stored(stored, kind, Reading(Rules(has_names, is_accepted=True)), None)
 
 
-def decode_sent(data: bytes, kind: Any, *, is_new: bool, warn: Warn | None = None) -> Any:
+def decode_sent(
+    data: bytes, kind: Any, *, is_new: bool, warn: Warn | None = None, is_output: bool = False
+) -> Any:
     """Like `decode`, for a signal, an input or the output of a child, which may come from JSON or from Rust.
 
     An ambiguous value is refused if it `is_new` (PV-2). One that a workflow has already acted on is read as
     the first member that fits. `warn` is told about that, and about fields that may have been renamed.
+    Only a new value has to pass the checks of its classes (PV-5). `is_output` is as in `decode`.
     """
-    return decode_input(data, kind, is_new=is_new, warn=warn)[0]
+    return decode_input(data, kind, is_new=is_new, warn=warn, is_output=is_output)[0]
 
 
 def decode_input(
-    data: bytes, kind: Any, *, is_new: bool, warn: Warn | None = None
+    data: bytes, kind: Any, *, is_new: bool, warn: Warn | None = None, is_output: bool = False
 ) -> tuple[Any, Kept | None]:
     """Like `decode_sent`, and also returns what `encode` has to keep if the workflow continues as new."""
     stored, has_names = _stored(data)
-    reading = Reading(Rules(has_names, is_sent=True, is_new=is_new))
+    is_accepted = has_names if is_output else not is_new
+    reading = Reading(Rules(has_names, is_sent=True, is_new=is_new, is_accepted=is_accepted))
     value = reader_of(kind)(stored, reading)
     if warn is not None:
         for doubt in dict.fromkeys(reading.doubts):
@@ -151,6 +192,15 @@ def decode_state(data: bytes, kind: Any) -> tuple[Any, Kept | None]:
 def problem_of(error: Exception, kind: Any) -> str:
     """Says why `decode` has failed. A validator of the program may have raised anything."""
     return f"not a valid {name_of(kind)}: {error if isinstance(error, Mismatch) else described(error)}"
+
+
+def report_losses(what: str, losses: list[Mismatch]) -> None:
+    """Logs what a value that is being written will not have when it is read (PV-1)."""
+    for loss in losses:
+        # The paths of one problem may differ in each value, by keys and positions.
+        if not (paths := _reported(what, loss.problem)):
+            paths.append(loss.path)
+            logging.getLogger("mobula.workflows").warning("%s is not stored whole: %s", what, loss)
 
 
 def annotation_of(function: Callable[..., Any], name: str) -> Any:
@@ -202,6 +252,7 @@ def copied(value: Any, copies: dict[int, Any]) -> Any:
             copy[key] = copied(it, copies)
     elif (fields := _fields(value)) is not None:
         copy = copies[id(value)] = shallow_copy(value)
+        waive_for(copy, waived_for(value))
         for name, it in fields.items():
             object.__setattr__(copy, name, copied(it, copies))
     else:
@@ -222,6 +273,12 @@ def _log_once(doubt: str) -> None:
     logging.getLogger("mobula.workflows").warning("a stored value %s", doubt)
 
 
+@lru_cache(maxsize=1024)
+def _reported(what: str, problem: str) -> list[str]:
+    """Holds the path with which this problem has been logged, if it has been."""
+    return []
+
+
 def _stored(data: bytes) -> tuple[Any, bool]:
     """Returns the stored value, and whether the names of classes have followed it."""
     plain, end = _read(data, 0)
@@ -232,8 +289,12 @@ def _with_names(plain: Any, rest: bytes) -> tuple[Any, bool]:
     return (with_table(plain, unpacked(rest)), True) if rest else (plain, False)
 
 
-def _checked(value: Any, kind: Any, what: str, limit: int, kept: Kept | None) -> tuple[bytes, bytes, bool]:
-    """Returns the encoded value, its names, and whether it would be read differently without them."""
+def _checked(
+    value: Any, kind: Any, what: str, limit: int, kept: Kept | None, has_room: bool = True
+) -> _Checked:
+    """A value that fits the limit only without its details is stored without them."""
+    given = value, kind, what, limit, kept
+    trips: list[RoundTrip] = []
     try:
         # The second round stores what the annotation has made of the value. For example, a dict may lack
         # fields of its class, whose defaults must not be drawn again in each replay.
@@ -241,12 +302,14 @@ def _checked(value: Any, kind: Any, what: str, limit: int, kept: Kept | None) ->
             data = _encoded(value, what, limit)
             if kept is not None:
                 kept.follow(value)
-            stored, reading = with_names(value, unpacked(data), kept), Reading(GOING_IN)
+            stored = with_names(value, unpacked(data), kept)
+            if not has_room:
+                drop_details(stored)
             data = data if kept is None else _encoded(stored, what, limit)
-            rebuilt = reader_of(kind)(stored, reading)
-            if compare(value, rebuilt):
+            trips.append(trip := RoundTrip(value, stored, reader_of(kind), GOING_IN, may_add=has_room))
+            if trip.has_same_types:
                 break
-            value, kept = rebuilt, kept and kept.after(reading.records)
+            value, kept = trip.rebuilt, kept and kept.after(trip.reading.records)
     except Mismatch as error:
         raise SerializationError(f"{what} cannot be stored as {_type_text(kind)}: {error}") from None
     except SerializationError:
@@ -254,20 +317,34 @@ def _checked(value: Any, kind: Any, what: str, limit: int, kept: Kept | None) ->
     except (RecursionError, TypeError) as error:
         raise SerializationError(f"{what} cannot be stored: {error}") from None
     table = table_of(stored)
-    return data, packed(table) if table or reading.needs_names else b"", reading.needs_names
+    names = packed(table) if table or trip.reading.needs_names else b""
+    if has_room and "details" in table and len(data) + len(names) > limit:
+        report_losses(what, [NO_ROOM])
+        return _checked(*given, has_room=False)
+    for it in trips:
+        if it.losses and has_room:
+            report_losses(what, it.losses)
+    return _Checked(data, names, trip.reading.needs_names, trips[0].attributes)
 
 
-def _check_parts(value: Any, what: str) -> None:
-    """Checks each record in a container against its own class, and numbers against their limit."""
-    if _fields(value) is not None or (type(value) is int and value.bit_length() > 63):
+def _check_parts(value: Any, what: str, attributes: dict[int, dict[str, str]]) -> None:
+    """Checks the records and times in a container against their classes, and numbers against their limit.
+
+    It adds what has to be stored of the records to `attributes`.
+    """
+    is_wide = type(value) is int and value.bit_length() > 63
+    if is_wide or _fields(value) is not None or (type(value) in (datetime, time) and value.tzinfo):
         try:
             reader_of(type(value))
         except TypeError:
             return  # Its annotations cannot be resolved, but the receiver may have a class of its own.
-        encode(value, type(value), what)
-    elif isinstance(value, (Mapping, *COLLECTIONS)):
-        for it in value.values() if isinstance(value, Mapping) else value:
-            _check_parts(it, what)
+        attributes.update(_checked(value, type(value), what, VALUE_BYTES_MAX, None).attributes)
+    elif isinstance(value, Mapping):
+        times = [key for key in value if type(key) in (datetime, time)]
+        _check_parts([*times, *value.values()], what, attributes)
+    elif isinstance(value, COLLECTIONS):
+        for it in value:
+            _check_parts(it, what, attributes)
 
 
 def _encoded(value: Any, what: str, limit: int = VALUE_BYTES_MAX) -> bytes:

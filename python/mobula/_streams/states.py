@@ -16,11 +16,12 @@ from functools import partial
 from typing import Any, Callable, NamedTuple, get_args, get_origin
 
 from .._durable.classes import PLAIN, UNIONS, hints_of, is_model, is_record, name_of, past_of
-from .._durable.comparison import SETS, compare, is_same
+from .._durable.comparison import SETS, RoundTrip, is_same
 from .._durable.kept import Kept
 from .._durable.names import VALUE, bare, table_of, with_names, with_table
 from .._durable.readers import reader_of
 from .._durable.reading import Mismatch, Reader, Reading, Rules
+from .._durable.values import report_losses
 from .._serving.answers import to_json
 from .closing import Session, Tumbling
 from .windows import Decayed, Sliding
@@ -65,7 +66,7 @@ class StateCodec:
 
     def load_state(self, stored: Any) -> tuple[Any, Kept | None]:
         """Also returns the stored fields that the code does not know."""
-        self.reading = Reading(Rules())
+        self.reading = Reading(Rules(is_accepted=True))
         return self._codec.load(stored), Kept.of(self.reading.records)
 
 
@@ -241,11 +242,11 @@ def _dataclass(kind: Any, owner: StateCodec) -> Codec:
                 fields[name] = codecs[name].load(stored[name])
         except Mismatch as error:
             raise error.within(f".{name}") from None
+        arguments = {name: fields[name] for name in names & parameters}
         if hasattr(kind, "__post_init__"):
             # It gets copies, since it must not change the fields a second time.
-            value = kind(**deepcopy({name: fields[name] for name in names & parameters}))
-        else:
-            value = kind(**{name: fields[name] for name in names & parameters})
+            arguments = deepcopy(arguments)
+        value = owner.reading.constructed(kind, arguments, stored)
         for name in names if hasattr(kind, "__post_init__") else names - parameters:
             object.__setattr__(value, name, fields[name])
         owner.reading.note_fields(value, stored, stored, codecs)
@@ -268,13 +269,16 @@ def _other(kind: Any, owner: StateCodec) -> Codec:
             plain = json.loads(json.dumps(value, default=_plainer))
         except (TypeError, ValueError) as error:
             raise Mismatch(f"has no form in JSON ({error})") from None
-        named, reading = with_names(value, plain, owner.kept), Reading(Rules(has_names=True))
-        rebuilt = read(named, reading)
-        compare(value, rebuilt)
-        if _exactly(type(rebuilt), value) != rebuilt and value == value and not is_same(value, rebuilt):
+        named = with_names(value, plain, owner.kept)
+        trip = RoundTrip(value, named, read, Rules(has_names=True))
+        if _exactly(type(trip.rebuilt), value) != trip.rebuilt and value == value and not trip.has_same_types:
             raise Mismatch("has a value that would come back changed")
-        needs_names = reading.needs_names or (owner.kept is not None and "members" in table_of(named))
-        if not needs_names or (type(value) not in PLAIN and _is_clear(read, plain, value)):
+        if trip.losses:
+            report_losses(f"a {name_of(kind)} in the state of a stream", trip.losses)
+        is_kept = owner.kept is not None and not table_of(named).keys().isdisjoint(("members", "details"))
+        if not (trip.reading.needs_names or is_kept) or (
+            type(value) not in PLAIN and _is_clear(read, named, value)
+        ):
             return bare(named)
         # Among the fields of a record, the names are ignored by releases that do not know them.
         is_flat = is_record(type(value)) and type(plain) is dict
@@ -287,7 +291,7 @@ def _read(read: Reader, owner: StateCodec, stored: Any) -> Any:
     if not _has_names(stored):
         return read(stored, owner.reading)
     fields = {key: it for key, it in stored.items() if key != NAMES}
-    reading = Reading(Rules(has_names=True))
+    reading = Reading(Rules(has_names=True, is_accepted=True))
     value = read(with_table(fields.get(VALUE, fields), stored[NAMES]), reading)
     owner.reading.adopt(reading)
     return value
@@ -297,11 +301,12 @@ def _has_names(stored: Any) -> bool:
     return type(stored) is dict and NAMES in stored
 
 
-def _is_clear(read: Reader, plain: Any, value: Any) -> bool:
-    """Whether this is a scalar that only one member of its union takes."""
+def _is_clear(read: Reader, named: Any, value: Any) -> bool:
+    """Whether this is a scalar without details that only one member of its union takes."""
+    if type(plain := bare(named)) in (dict, list) or "details" in table_of(named):
+        return False
     try:
-        rules = Rules(is_sent=True, is_new=True)
-        return type(plain) not in (dict, list) and is_same(value, read(plain, Reading(rules)))
+        return is_same(value, read(plain, Reading(Rules(is_sent=True, is_new=True))))
     except Mismatch:
         return False
 

@@ -1,0 +1,173 @@
+"""Builds a record that was once accepted, although one of its checks now refuses it.
+
+A check is a validator, a constraint or a `__post_init__`, but never a type. Its answer may depend on the
+clock or on a deploy. A record that was read despite a check may also be written despite that check, and has
+to pass all the others. Its stored details name the waived checks, so that its next receiver waives them too.
+"""
+
+from __future__ import annotations
+
+import inspect
+import weakref
+from collections.abc import Collection
+from contextlib import suppress
+from contextvars import ContextVar
+from functools import lru_cache, partial
+from typing import Any, Callable
+
+from .classes import keys_of
+
+#: The entries of pydantic's core schemas that are constraints.
+CONSTRAINTS = frozenset(
+    "gt ge lt le multiple_of max_digits decimal_places "
+    "min_length max_length pattern now_op tz_constraint".split()
+)
+#: The entries of pydantic's core schemas that hold further schemas.
+PARTS = frozenset(
+    "schema items_schema keys_schema values_schema extras_schema arguments_schema lax_schema strict_schema "
+    "json_schema python_schema choices steps fields definitions".split()
+)
+VALIDATORS = ("function-before", "function-after", "function-wrap")
+MODEL_SLOTS = ("__dict__", "__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__")
+
+_waived: dict[int, tuple[weakref.ref[Any], list[str]]] = {}
+_current: ContextVar[Waiver] = ContextVar("mobula.waiver")
+
+
+class Waiver:
+    """One attempt to build a record despite the `allowed` checks, or despite any if that is None."""
+
+    def __init__(self, allowed: Collection[str] | None) -> None:
+        self.allowed = allowed
+        #: The checks that have refused the record.
+        self.used: set[str] = set()
+
+    def waives(self, check: str) -> bool:
+        if self.allowed is not None and check not in self.allowed:
+            return False
+        self.used.add(check)
+        return True
+
+    def model(self, kind: Any, text: str) -> Any:
+        """Like `model_validate_json`."""
+        outer = _current.set(self)
+        try:
+            return _lenient_validator(kind).validate_json(text)
+        finally:
+            _current.reset(outer)
+
+    def dataclass(self, kind: Any, arguments: dict[str, Any]) -> Any:
+        """Returns what the constructor leaves behind when it raises, or None if that lacks a field."""
+        try:
+            inspect.signature(kind).bind(**arguments)
+        except TypeError:
+            return None
+        made = object.__new__(kind)
+        with suppress(Exception):
+            made.__init__(**arguments)
+        for name, it in arguments.items():
+            object.__setattr__(made, name, it)
+        present = (
+            vars(made) if hasattr(made, "__dict__") else [it for it in keys_of(kind) if hasattr(made, it)]
+        )
+        is_whole = all(name in present or not kind.__dataclass_fields__[name].init for name in keys_of(kind))
+        return made if is_whole and self.waives(kind.__name__) else None
+
+
+def waive_for(record: Any, checks: Collection[str]) -> None:
+    """Remembers the waived checks for as long as the record lives."""
+    key = id(record)
+    # A class with slots may allow no weak references.
+    with suppress(TypeError):
+        if checks:
+            _waived[key] = weakref.ref(record, lambda _: _waived.pop(key, None)), sorted(checks)
+
+
+def waived_for(record: Any) -> list[str]:
+    return _waived[id(record)][1] if id(record) in _waived else []
+
+
+class _Blank:
+    """Takes the place of a record's class, for which pydantic would use the validator that it already has."""
+
+    __slots__ = MODEL_SLOTS
+
+
+@lru_cache(maxsize=256)
+def _lenient_validator(kind: Any) -> Any:
+    from pydantic_core import SchemaValidator
+
+    return SchemaValidator(_lenient(kind.__pydantic_core_schema__, ""))
+
+
+def _lenient(schema: Any, field: str) -> Any:
+    """Returns a copy of a core schema in which each check asks the current waiver before it refuses."""
+    if type(schema) in (list, tuple):
+        return type(schema)(_lenient(it, field) for it in schema)
+    if type(schema) is not dict:
+        return schema
+    if type(form := schema.get("type")) is not str:
+        # These are the fields of a record by their names, or the members of a union by their tags.
+        return {key: _lenient(it, key) for key, it in schema.items()}
+    # The name of a check must not depend on the field that holds its record.
+    field = schema["name"] if form == "dataclass-field" else "" if _is_record(schema) else field
+    copy = {key: _lenient(it, field) if key in PARTS else it for key, it in schema.items() if key != "ref"}
+    if form in VALIDATORS:
+        function = partial(_validate, copy["function"]["function"], form == "function-wrap", field)
+        copy["function"] = {**copy["function"], "function": function}
+    elif form in ("model", "dataclass"):
+        blank = {key: it for key, it in copy.items() if key not in ("post_init", "custom_init", "slots")}
+        copy = _followed_by(partial(_record, schema), {**blank, "cls": _Blank})
+    elif constraints := CONSTRAINTS & copy.keys():
+        free = {key: it for key, it in copy.items() if key not in constraints}
+        waived = _followed_by(partial(_pass, f"{field} {' '.join(sorted(constraints))}"), free)
+        # Empty labels add nothing to the path in a message.
+        copy = {"type": "union", "mode": "left_to_right", "choices": [(copy, ""), (waived, "")]}
+    return {**copy, "ref": schema["ref"]} if "ref" in schema else copy
+
+
+def _is_record(schema: dict[str, Any]) -> bool:
+    """Whether this is the schema of a record, or that of a validator around one."""
+    if schema["type"] in VALIDATORS:
+        return _is_record(schema["schema"])
+    return schema["type"] in ("model", "dataclass")
+
+
+def _followed_by(function: Callable[[Any], Any], schema: dict[str, Any]) -> dict[str, Any]:
+    return {"type": "function-after", "function": {"type": "no-info", "function": function}, "schema": schema}
+
+
+def _pass(check: str, value: Any) -> Any:
+    if not _current.get().waives(check):
+        raise ValueError(f"{check} is not met")
+    return value
+
+
+def _validate(function: Callable[..., Any], is_wrap: bool, field: str, value: Any, *rest: Any) -> Any:
+    from pydantic_core import PydanticOmit, PydanticUseDefault
+
+    try:
+        return function(value, *rest)
+    except (PydanticOmit, PydanticUseDefault):
+        raise
+    except Exception:
+        value = rest[0](value) if is_wrap else value
+        if not _current.get().waives(f"{field} {getattr(function, '__qualname__', 'validator')}"):
+            raise
+        return value
+
+
+def _record(schema: dict[str, Any], blank: _Blank) -> Any:
+    """Moves what pydantic has put into a blank to a record of the schema's class."""
+    kind, is_model = schema["cls"], schema["type"] == "model"
+    made = object.__new__(kind)
+    parts = {it: getattr(blank, it) for it in MODEL_SLOTS if hasattr(blank, it)} if is_model else vars(blank)
+    for name, it in parts.items():
+        object.__setattr__(made, name, it)
+    try:
+        if schema.get("post_init"):
+            made.model_post_init(None) if is_model else made.__post_init__()
+    except Exception:
+        if not _current.get().waives(kind.__name__):
+            raise
+    return made
