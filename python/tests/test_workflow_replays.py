@@ -7,7 +7,7 @@ import json
 import random
 import sys
 import unittest
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from unittest.mock import patch
 
 from mobula._durable import values
@@ -28,8 +28,9 @@ class Receipt:
 class Run:
     """Runs code, and keeps what a node would know of it."""
 
-    def __init__(self, code, events=(), recorded=()):
-        self.execution = Execution("id", recorded)
+    def __init__(self, code, events=(), recorded=(), patches=()):
+        self.execution = Execution("id", recorded, patches)
+        self.patches, self.hashes, self.notes = [], [], []
         self.steps, self.open, self.events, self.end = [], set(), [], None
 
         async def main():
@@ -45,6 +46,9 @@ class Run:
         for step in report["steps"]:
             self.steps.append(step["name"] or "timer")
             self.open.add(len(self.steps))
+            self.patches += step["patches"]
+            self.hashes.append(step["options"].get("arguments"))
+        self.notes += report.get("notes", [])
         self.open -= set(report["abandoned"])
         self.end = report["end"]
 
@@ -277,3 +281,47 @@ class Replays(unittest.TestCase):
                 run = Run(code)
                 run.execution.unload()
                 self.assertRegex(run.end["Stuck"], rf"{words} \(test_workflow_replays.py:\d+\)\n")
+
+
+def move(name="Move", first="debit", **attributes):
+    return make_dataclass(name, [(first, int, 0), ("credit", int, 0)], namespace=attributes)
+
+
+class Arguments(unittest.TestCase):
+    def passing(self, argument, **history):
+        async def code(flow):
+            await flow.step(len, [argument])
+
+        run = Run(code, **history)
+        self.addCleanup(run.execution.unload)
+        return run
+
+    def differences(self, argument, patches):
+        return [
+            it["Difference"]["reason"]
+            for it in self.passing(argument, recorded=["len"], patches=patches).notes
+        ]
+
+    def test_another_field_or_class_with_the_same_values_is_a_difference(self):
+        patches = self.passing(move()(debit=5)).patches
+        for other in move()(credit=5), move("Refund")(debit=5):
+            self.assertRegex(*self.differences(other, patches), r'step 1, "len" \(.*\), has other arguments')
+
+    def test_a_declared_renaming_is_none(self):
+        patches = self.passing(move()(debit=5)).patches
+        renamed = move("Booking", "owed", __former_names__=("Move",), __renamed_fields__={"debit": "owed"})
+        for same in move()(debit=5), renamed(owed=5):
+            self.assertEqual(self.differences(same, patches), [])
+
+    def test_a_history_can_come_from_and_go_to_a_release_that_hashes_no_names(self):
+        # Release 0.4.0 has computed this number.
+        self.assertEqual(self.passing(move()(debit=5)).hashes, [5817581004954342993])
+        self.assertEqual(self.differences(move()(debit=5), []), [])
+
+    def test_the_hash_of_names_stays_as_it_is(self):
+        self.assertEqual(
+            self.passing(move()(debit=5)).patches, ["mobula.names 1 50bc3319e45d1651 10fd31cda09e52ec"]
+        )
+
+    def test_plain_arguments_add_nothing_to_the_history(self):
+        self.assertEqual(self.passing({"debit": 5}).patches, [])

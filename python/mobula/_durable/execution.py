@@ -19,6 +19,7 @@ from typing import Any, Callable, NoReturn
 from .._runtime.errors import SerializationError
 from . import locations, values
 from .errors import Fatal, OverBudget, StepFailed, described, failure_text, leaves
+from .fingerprints import Fingerprint, RecordedNames
 from .kept import Kept
 from .limits import ANSWER_BYTES, PUBLISHED_BYTES_MAX
 from .loop import Loop, Timer, log
@@ -57,6 +58,7 @@ class Execution:
         #: The sizes of the published values, and the warnings so far.
         self.published, self.warnings = dict[str, int](), set[str]()
         self.patches = dict.fromkeys(patches, True)
+        self.names = RecordedNames(self.patches)
         #: The steps whose results the code waits for, and those whose bodies may still be needed.
         self.open: dict[int, Step] = {}
         self.bodies: dict[int, Step] = {}
@@ -241,8 +243,19 @@ class Execution:
         self.open[step.number] = step
         if step.body is not None:
             self.bodies[step.number] = step
+        if step.arguments is not None and step.arguments.names is not None:
+            self._compare_names(step, step.arguments)
         self.new_steps.append((step, self.new_patches))
         self.new_patches = []
+
+    def _compare_names(self, step: Step, arguments: Fingerprint) -> None:
+        """The node compares the values of the arguments, and reports a difference in the same words."""
+        if step.number > len(self.recorded):
+            self.new_patches.append(self.names.patch(step.number, arguments))
+        elif self.names.differ(step.number, arguments):
+            site = f'step {step.number}, "{step.name}" ({step.location})'
+            remedy = "declare the former name of a class or a field, or deploy the code that began it"
+            self.differ(f"{site}, has other arguments than in its first run", remedy)
 
     def _abandon(self, step: Step) -> None:
         if self.open.pop(step.number, None) is not None:
@@ -299,7 +312,9 @@ class Execution:
 
         if step.action not in ("Signal", "Child"):
             return values.decode(data, step.returns, warn)
-        return values.decode_sent(data, step.returns, is_new=False, warn=warn)
+        return values.decode_sent(
+            data, step.returns, is_new=False, warn=warn, is_output=step.action == "Child"
+        )
 
     def _run(self) -> None:
         try:

@@ -15,7 +15,7 @@ from . import apps, values
 from .chat import Chat, Completion
 from .entities import EntityMethod
 from .execution import Execution, Stopped
-from .fingerprints import fingerprint
+from .fingerprints import Fingerprint, fingerprint
 from .limits import COUNT_MAX, checked_name
 from .loop import running_owner
 from .queues import Queue
@@ -311,5 +311,5 @@ async def _moment(execution: Execution, step: Step) -> datetime:
     return moment(await execution.perform(step))
 
 
-def _fingerprint(args: tuple[Any, ...], kwargs: dict[str, Any]) -> int | None:
+def _fingerprint(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Fingerprint | None:
     return fingerprint([*args, *(kwargs[name] for name in sorted(kwargs))]) if args or kwargs else None

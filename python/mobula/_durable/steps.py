@@ -10,6 +10,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Any, Callable, NamedTuple, Union
 
 from . import locations
+from .fingerprints import Fingerprint
 from .loop import Timer
 from .queues import Queue
 
@@ -76,8 +77,8 @@ class Step:
     options: Options
     returns: Any = Any
     body: Body | None = None
-    #: The hash of its arguments.
-    arguments: int | None = None
+    #: The hashes of its arguments.
+    arguments: Fingerprint | None = None
     location: str = field(default_factory=locations.here)
     number: int = 0
     #: What gets its result.
@@ -88,7 +89,7 @@ class Step:
     def for_node(self, patches: list[str]) -> dict[str, Any]:
         options = self.options.for_node()
         if self.arguments is not None:
-            options["arguments"] = self.arguments
+            options["arguments"] = self.arguments.values
         return {
             "name": self.name,
             "location": self.location,
