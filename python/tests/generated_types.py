@@ -12,6 +12,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any, Callable, Literal, NamedTuple, Optional, Union
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import pydantic
 from hypothesis import strategies as st
@@ -25,6 +26,19 @@ class Colour(enum.Enum):
 
 class Mood(str, enum.Enum):
     RED = "red"
+
+
+class Harbour(dt.tzinfo):
+    """A zone that has no stored form."""
+
+    def utcoffset(self, _):
+        return dt.timedelta(hours=3)
+
+    def dst(self, _):
+        return None
+
+    def __repr__(self):
+        return "Harbour()"
 
 
 class Release:
@@ -52,7 +66,33 @@ def leaf(kind, values):
 # Many of these texts are also the stored forms of other types.
 TEXTS = st.sampled_from(["red", "2026-01-02", "1.5", "01:02:00", "__class__"]) | st.text(max_size=4)
 INTEGERS = st.integers(-(2**63), 2**63 - 1) | st.integers(0, 2)
+ZONES = st.sampled_from(
+    [
+        ZoneInfo("Europe/Berlin"),
+        None,
+        dt.timezone.utc,
+        ZoneInfo("UTC"),
+        ZoneInfo("America/New_York"),
+        dt.timezone(dt.timedelta(hours=-5)),
+        dt.timezone(dt.timedelta(hours=1), "CET"),
+        dt.timezone(dt.timedelta(), "UTC"),
+        Harbour(),
+    ]
+)
+# In Berlin, the first of these occurs twice, and the second never.
+CHANGES = st.sampled_from([dt.datetime(2027, 10, 31, 2, 30), dt.datetime(2027, 3, 28, 2, 30)])
+
+
+def local(times):
+    return st.builds(
+        lambda it, zone, fold: it.replace(tzinfo=zone, fold=fold), times, ZONES, st.integers(0, 1)
+    )
+
+
+MOMENT = leaf(dt.datetime, local(CHANGES | st.datetimes(dt.datetime(1900, 1, 1), dt.datetime(2200, 1, 1))))
+CLOCK = leaf(dt.time, local(st.times()))
 KEYS = [
+    MOMENT,
     leaf(int, INTEGERS),
     leaf(str, TEXTS),
     leaf(dt.date, st.dates()),
@@ -72,12 +112,21 @@ LEAVES = [
     leaf(bytes, st.binary(max_size=16)),
     leaf(Decimal, st.decimals(allow_nan=False, allow_infinity=False)),
     leaf(dt.datetime, st.datetimes(timezones=st.sampled_from([None, dt.timezone.utc]))),
-    leaf(dt.time, st.times().map(lambda it: it.replace(fold=0))),
+    CLOCK,
     leaf(dt.timedelta, st.timedeltas(dt.timedelta(), dt.timedelta(days=999))),
     leaf(Path, st.sampled_from([Path("red"), Path("/a/b")])),
     leaf(Literal["red", 1], st.sampled_from(["red", 1])),
     leaf(Any, JSON),
 ]
+#: What a record may hold in an attribute that is no field. Only the last has no stored form.
+NOTES = st.sampled_from(
+    [
+        "seen",
+        {(1, "a"), (2, "b")},
+        [dt.datetime(2027, 10, 31, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"), fold=1)],
+        1j,
+    ]
+)
 
 
 def collection(make, item):
@@ -88,6 +137,11 @@ def collection(make, item):
         lambda items: lambda it: make(build(it) for build in items)
     )
     return Shape(f"{make.__name__}[{item}]", kind, values)
+
+
+def pair(first, second):
+    values = st.builds(lambda a, b: lambda it: (a(it), b(it)), first.values, second.values)
+    return Shape(f"tuple[{first}, {second}]", lambda it: tuple[first.kind(it), second.kind(it)], values)
 
 
 def mapping(key, item):
@@ -120,12 +174,13 @@ def make_class(flavour, name, fields, defaults, attributes):
         "frozen model": {"frozen": True},
         "strict model": {"strict": True, "extra": "forbid"},
     }
-    return type(name, (pydantic.BaseModel,), {**namespace, "model_config": config[flavour]})
+    return type(name, (pydantic.BaseModel,), {**namespace, "model_config": config[flavour], "_note": None})
 
 
-def record(flavour, name, first, second, change):
+def record(flavour, name, first, second, change, notes):
     """Its field `a` is in both releases. `change` says what becomes of the second one."""
-    change = "none" if flavour in ("named tuple", "typed dict") else change
+    has_defaults = flavour not in ("named tuple", "typed dict")
+    change = change if has_defaults else "none"
 
     def second_name(release):
         names = {"none": "bb", "added": (None, "b"), "renamed": "bc", "declared": "bc"}
@@ -140,39 +195,46 @@ def record(flavour, name, first, second, change):
             release.classes[name] = make_class(flavour, name, fields, defaults, attributes)
         return release.classes[name]
 
-    def value(a, b):
+    def value(a, b, is_unset, note):
         def build(release):
             # The older release cannot have set a field that it lacks.
-            is_lost = change == "added" and release.reads_older
-            fields = {"a": a(release), second_name(release): None if is_lost else b(release)}
+            is_left_out = has_defaults and (is_unset or (change == "added" and release.reads_older))
+            fields = {"a": a(release), None if is_left_out else second_name(release): b(release)}
             cls = kind(release)
-            return getattr(cls, "model_construct", cls)(**{key: it for key, it in fields.items() if key})
+            made = getattr(cls, "model_construct", cls)(**{key: it for key, it in fields.items() if key})
+            if note is not None and has_defaults:
+                (setattr if "model" in flavour else object.__setattr__)(made, "_note", note)
+            return made
 
         return build
 
     text = f"{flavour} {name}(a: {first}, b: {second}, {change})"
-    return Shape(text, kind, st.builds(value, first.values, second.values))
+    return Shape(text, kind, st.builds(value, first.values, second.values, st.booleans(), notes))
 
 
 @st.composite
-def shapes(draw, changes=("none",)):
+def shapes(draw, changes=("none",), leaves=LEAVES, notes=None):
     names = (f"Class{number}" for number in range(1_000))
     flavours = ["dataclass", "model", "frozen dataclass", "strict model", "named tuple", "typed dict"]
+
+    notes = st.none() if notes is None else notes
 
     def pick(options):
         return draw(st.sampled_from(options))
 
     def records(count, flavours, first, second):
-        return [record(pick(flavours), next(names), first, second, pick(changes)) for _ in range(count)]
+        return [
+            record(pick(flavours), next(names), first, second, pick(changes), notes) for _ in range(count)
+        ]
 
     def shape(depth):
         form = (
             pick(["leaf", "record", "twins", "union", "optional", "list", "dict", "set"]) if depth else "leaf"
         )
         if form == "leaf":
-            return pick(LEAVES)
+            return pick(leaves)
         if form == "set":
-            item = union([pick(KEYS), pick(KEYS)])
+            item = pick([union, lambda it: pair(*it)])([pick(KEYS), pick(KEYS)])
             frozen = records(pick([0, 1, 2]), ["frozen dataclass", "frozen model"], item, pick(KEYS))
             return collection(pick([set, frozenset]), union(frozen) if frozen else item)
         inner = shape(depth - 1)
@@ -188,9 +250,11 @@ def shapes(draw, changes=("none",)):
 
 
 def shown(value):
-    """Describes a value with the classes of all its parts, so that only the same value is shown alike."""
+    """Describes a value with all that its parts hold, so that only the same value is shown alike."""
     name = type(value).__name__
-    if isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(value):
+    if isinstance(value, pydantic.BaseModel):
+        return name, shown(vars(value)), sorted(value.model_fields_set), shown(value.__pydantic_private__)
+    if dataclasses.is_dataclass(value):
         return name, shown(vars(value))
     if isinstance(value, Mapping):
         return name, sorted((repr(shown(key)), shown(it)) for key, it in value.items())
@@ -198,4 +262,8 @@ def shown(value):
         return name, sorted(repr(shown(it)) for it in value)
     if isinstance(value, (list, tuple, deque)):
         return name, [shown(it) for it in value]
-    return name, value.isoformat() if isinstance(value, dt.datetime) else repr(value)
+    if isinstance(value, (dt.datetime, dt.time)):
+        # pydantic has a class of its own for fixed offsets.
+        zone = dt.timezone(value.utcoffset()) if type(value.tzinfo).__name__ == "TzInfo" else value.tzinfo
+        return name, value.isoformat(), value.fold, repr(zone)
+    return name, repr(value)

@@ -1,17 +1,19 @@
-"""Generated values of generated types come back equal or are refused.
+"""Generated values of generated types come back whole, or are refused or reported when they are written.
 
 `MOBULA_TEST_EXAMPLES=10000` runs more of them, and prints how many were refused.
 """
 
 import dataclasses
 import json
+import logging
 import os
 import tempfile
 import unittest
 from collections import Counter
+from unittest import mock
 
 import mobula
-from generated_types import Release, shapes, shown
+from generated_types import CLOCK, MOMENT, NOTES, Release, shapes, shown
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.configuration import set_hypothesis_home_dir
@@ -72,25 +74,37 @@ class Generated(unittest.TestCase):
         self.outcomes = Counter()
 
     def check(self, expected, way, *arguments):
+        values._reported.cache_clear()
         try:
-            found = way(*arguments)
+            with mock.patch.object(logging.getLogger("mobula.workflows"), "warning") as warning:
+                found = way(*arguments)
         except (mobula.SerializationError, Mismatch):
             self.outcomes[way.__name__, "refused"] += 1
         else:
-            self.assertEqual(shown(found), shown(expected), way.__name__)
-            self.outcomes[way.__name__, "equal"] += 1
+            is_reported = any("is not stored whole" in it.args[0] for it in warning.call_args_list)
+            # A report of a value that is whole would be a false alarm.
+            compare = self.assertNotEqual if is_reported else self.assertEqual
+            compare(shown(found), shown(expected), way.__name__)
+            self.outcomes[way.__name__, "reported" if is_reported else "equal"] += 1
 
     def assert_mostly_equal(self):
-        """Otherwise a codec that refuses everything would pass."""
+        """Otherwise a codec that refuses or reports everything would pass."""
         if "MOBULA_TEST_EXAMPLES" in os.environ:
             print(self.id(), sorted(self.outcomes.items()))
         for way, _ in list(self.outcomes):
-            self.assertGreater(self.outcomes[way, "equal"], 2 * self.outcomes[way, "refused"], way)
+            others = self.outcomes[way, "refused"] + self.outcomes[way, "reported"]
+            self.assertGreater(self.outcomes[way, "equal"], 2 * others, way)
 
-    def test_a_value_comes_back_equal_or_is_refused(self):
+    def test_a_value_comes_back_whole_or_is_refused_or_reported(self):
         # PV-1 and PV-2.
+        self.check_round_trips(shapes())
+
+    def test_so_does_a_value_of_local_times_and_private_state(self):
+        self.check_round_trips(shapes(leaves=[MOMENT, CLOCK], notes=st.none() | NOTES))
+
+    def check_round_trips(self, shapes):
         @seeded
-        @given(shapes(), st.data())
+        @given(shapes, st.data())
         def run(shape, data):
             release = Release(is_newer=False)
             kind, value = shape.kind(release), data.draw(shape.values)(release)
