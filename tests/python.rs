@@ -76,7 +76,7 @@ mod features {
         test_agents_stored test_stored test_tutorials test_types test_values test_windows
         test_workers
         test_workflow_changes test_workflow_crashes test_workflow_differences test_workflow_inbox
-        test_workflow_replays test_workflow_values test_workflows
+        test_workflow_programs test_workflow_replays test_workflow_values test_workflows
     }
 }
 
