@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any, Callable
 
@@ -16,6 +16,7 @@ from . import _graph_parts as parts
 from ._checkpointer import Checkpointer, Config, Writes, key_of, map_of, namespace_of
 from ._graph_meter import Meter
 from ._graph_parts import Part
+from ._graph_values import GraphValues
 
 # LangGraph's channels for the exception of a task, and for the mark that it goes to an error handler.
 ERROR, HANDLED = "__error__", "__error_source_node__"
@@ -28,9 +29,9 @@ class AttemptCheckpointer(Checkpointer):
     has streamed, but its finished tasks do not run again.
     """
 
-    def __init__(self, meter: Meter, serde: Any, retired: Collection[str]) -> None:
+    def __init__(self, meter: Meter, serde: Any, values: GraphValues, retired: Collection[str]) -> None:
         super().__init__(serde=serde)
-        self.meter, self.gate, self.retired = meter, meter.gate, retired
+        self.meter, self.gate, self.values, self.retired = meter, meter.gate, values, retired
         #: The parts in all checkpoints that were read or written, and in the latest of each namespace.
         self.used: set[Part] = set()
         self.latest: dict[str, set[Part]] = {}
@@ -106,6 +107,15 @@ class AttemptCheckpointer(Checkpointer):
         texts = self.meter.take_texts(task) if has_finished else []
         further = {key_of("t", self.gate.step.key, task): packed(texts)} if texts else {}
         yield from super()._put_writes(config, writes, task, path, further)
+
+    def _encoded(self, channel: str, value: Any) -> Any:
+        if channel == ERROR:
+            # LangGraph keeps only the text of an exception, and gives that to no node.
+            return super()._encoded(channel, value)
+        return self.values.encode(value, f"the channel {channel!r} of the graph")
+
+    def _decoded(self, typed: Sequence[Any]) -> Any:
+        return self.values.decode(typed)
 
     def _note(self, namespace: str, used: set[Part]) -> None:
         self.latest[namespace] = used

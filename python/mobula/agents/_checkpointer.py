@@ -2,6 +2,7 @@
 
 This is a stored format. A thread is the map `langgraph/1/` and the SHA-256 of its id. The parts of a key are
 percent-encoded, a value is a MessagePack list, and `typed` is the pair that LangGraph's serializer returns.
+Since version 2, a graph in a workflow also writes pairs of the type in `_graph_values.py`.
 
     c/NAMESPACE/CHECKPOINT                namespace, id, parent, typed checkpoint, typed metadata
     v/NAMESPACE/CHANNEL/VERSION           the typed value of a channel, which checkpoints share
@@ -33,6 +34,7 @@ from .._durable.maps import LAST
 from .._durable.values import packed, unpacked
 from . import _checkpoint_store as store
 from ._checkpoint_store import Plan
+from ._graph_values import GraphValues
 
 Config = Mapping[str, Any]
 Writes = Sequence[tuple[str, Any]]
@@ -167,7 +169,7 @@ class Checkpointer(BaseCheckpointSaver):  # type: ignore[misc]
         rest, encode = dict(checkpoint), self.serde.dumps_typed
         values = rest.pop("channel_values")
         entries = {
-            key_of("v", namespace, channel, version): packed(encode(values[channel]))
+            key_of("v", namespace, channel, version): packed(self._encoded(channel, values[channel]))
             for channel, version in versions.items()
             if channel in values
         }
@@ -182,7 +184,7 @@ class Checkpointer(BaseCheckpointSaver):  # type: ignore[misc]
         prefix = key_of("w", namespace_of(config), get_checkpoint_id(config), task, "")
         put, ordinary = dict(further), []
         for index, (channel, value) in enumerate(writes):
-            write = [WRITES_IDX_MAP.get(channel, index), channel, self.serde.dumps_typed(value)]
+            write = [WRITES_IDX_MAP.get(channel, index), channel, self._encoded(channel, value)]
             if channel in WRITES_IDX_MAP:
                 put[f"{prefix}{write[0]}"] = packed([task, path, [write]])
             else:
@@ -191,8 +193,11 @@ class Checkpointer(BaseCheckpointSaver):  # type: ignore[misc]
         add = {f"{prefix}{len(ordinary):08}": packed([task, path, ordinary])} if ordinary else {}
         return store.write(map_of(_thread_of(config)), put, add)
 
+    def _encoded(self, channel: str, value: Any) -> Any:
+        return self.serde.dumps_typed(value)
+
     def _decoded(self, typed: Sequence[Any]) -> Any:
-        return self.serde.loads_typed((typed[0], bytes(typed[1])))
+        return GraphValues(self.serde).decode(typed)
 
 
 def map_of(thread: object) -> str:

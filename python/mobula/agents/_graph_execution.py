@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Collection, Iterator, Mapping
 from copy import copy
 from dataclasses import dataclass, field, replace
-from typing import Any, Callable, NamedTuple, Optional
+from functools import partial
+from typing import Any, Callable, NamedTuple, NoReturn, Optional
 
 from langchain_core.runnables.config import merge_configs
 from langgraph.errors import GraphRecursionError, InvalidUpdateError, NodeTimeoutError
@@ -21,12 +22,14 @@ from .._durable.flow import Flow
 from .._durable.providers import Failure
 from . import _graph_parts as parts
 from ._checkpoint_attempt import AttemptCheckpointer
-from ._graph_gate import Gate
+from ._graph_gate import Gate, Halted
 from ._graph_meter import Limits, Meter, is_metered
 from ._graph_once import Guard, current_guard
 from ._graph_parts import Part
 from ._graph_records import Doubt, Records
+from ._graph_values import GraphValues, Typed
 from ._snapshots import Snapshot
+from ._values import stop_at_unreadable
 
 # LangGraph numbers the checkpoints of a thread, and an empty thread has this number.
 EMPTY = -2
@@ -40,12 +43,11 @@ CONTEXT_CHANGED = (
     "a node has changed the `context` of its graph, which a replay or a crash undoes: "
     "keep what changes in the state"
 )
-
-Typed = tuple[str, bytes]
+STATE = "a value in the state of its graph"
 
 
 class Stop(NamedTuple):
-    """The stored result of a superstep. Values are as LangGraph's serializer returns them."""
+    """The stored result of a superstep. Values are as `GraphValues.encode` returns them."""
 
     checkpoint: int
     interrupts: dict[str, Typed]
@@ -57,6 +59,8 @@ class Stop(NamedTuple):
     is_postponed: bool = False
     doubt: Optional[Doubt] = None  # noqa: UP045
     has_changed_context: bool = False
+    #: About the values that could not be stored whole.
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass
@@ -74,13 +78,18 @@ class GraphRun:
     used: set[Part] = field(default_factory=set)
     #: What a step has just found to be gone. This is not recorded, so that other code gets to look again.
     gone: list[Part] = field(default_factory=list)
+    #: Why a step has just failed to read a value, which is not recorded either.
+    unreadable: str | None = None
+    #: What the attempts have found about values, until a superstep has recorded it.
+    warnings: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         self.offered, self.serde = parts.offered_by(self.graph), self.graph.checkpointer.serde
         self.checkpoint = self.start
+        self.values = GraphValues(self.serde, self.warnings, partial(stop_at_unreadable, self.flow, STATE))
 
     async def drive(self, steps: Flow, state: Any, answer: Callable[[Any], Awaitable[Any]]) -> Any:
-        stop, decode = Stop(self.start, {}, []), self.serde.loads_typed
+        stop, decode = Stop(self.start, {}, []), self.values.decode
         while not stop.output:
             if not stop.is_postponed:
                 answers = {id: await answer(decode(value)) for id, value in stop.interrupts.items()}
@@ -88,10 +97,15 @@ class GraphRun:
             self.used.update(stop.used)
             if stop.has_changed_context:
                 self.flow._warn(CONTEXT_CHANGED)
+            self.warnings.difference_update(stop.warnings)
+            for warning in stop.warnings:
+                self.flow._warn(warning)
+            if self.unreadable:
+                stop_at_unreadable(self.flow, STATE, self.unreadable)
             if gone := self.gone or parts.missing(stop.used, self.offered, self.retired):
                 self.flow._get_stuck(*parts.complaint(gone))
             if stop.doubt:
-                await self._records(self.checkpoint).settle(self.flow, stop.doubt)
+                await self._records(self.checkpoint, self.values).settle(self.flow, stop.doubt)
             self.checkpoint = stop.checkpoint
         return decode(stop.output[0])
 
@@ -100,7 +114,7 @@ class GraphRun:
         if not self.flow.patched(CHECKS_ONCE):
             return None
         check = self.flow.options(name="check graph", despite_cancel=True)
-        return await check.step(self._records(self.checkpoint).load)
+        return await check.step(self._records(self.checkpoint, self.values).load)
 
     async def _superstep(self, steps: Flow, state: Any, answers: dict[str, Any]) -> Stop:
         try:
@@ -117,9 +131,10 @@ class GraphRun:
             raise
 
     async def _attempt(self, checkpoint: int, state: Any, answers: dict[str, Any]) -> Stop:
-        gate, records = Gate(current_step()), self._records(checkpoint)
-        meter = Meter(gate, self.limits)
-        guard = Guard(AttemptCheckpointer(meter, self.serde, self.retired), records)
+        gate = Gate(current_step())
+        values = GraphValues(self.serde, self.warnings, partial(self._halt_at_unreadable, gate))
+        meter, records = Meter(gate, self.limits), self._records(checkpoint, values)
+        guard = Guard(AttemptCheckpointer(meter, self.serde, values, self.retired), records)
         is_metered.set(True)
         current_guard.set(guard)
         try:
@@ -129,13 +144,21 @@ class GraphRun:
                 await guard.saver.repeat_texts(self.thread)
             context = Snapshot(self.context)
             stop = await self._advance(guard, checkpoint, state, answers)
-            return stop._replace(has_changed_context=context.has_changed())
+            return stop._replace(
+                has_changed_context=context.has_changed(), warnings=tuple(sorted(self.warnings))
+            )
+        except Halted:
+            return _postponed(checkpoint, None)
         except Exception as error:
             _handle_failure(error, meter)
             raise
         finally:
             gate.close()
             meter.charge()
+
+    def _halt_at_unreadable(self, gate: Gate, problem: str) -> NoReturn:
+        self.unreadable = problem
+        gate.halt()
 
     async def _advance(self, guard: Guard, checkpoint: int, state: Any, answers: dict[str, Any]) -> Stop:
         graph, saver = copy(self.graph), guard.saver
@@ -168,11 +191,13 @@ class GraphRun:
             pass
 
     def _stop_at(self, found: Any, saver: AttemptCheckpointer) -> Stop:
-        encode, used = self.serde.dumps_typed, saver.used & self.offered
+        encode, used = saver.values.encode, saver.used & self.offered
         if found.interrupts:
             used |= parts.entrances((it for latest in saver.latest.values() for it in latest), self.offered)
-        output = [] if found.tasks else [encode(_output_of(self.graph, found.values))]
-        interrupts = {it.id: encode(it.value) for it in found.interrupts}
+        output = (
+            [] if found.tasks else [encode(_output_of(self.graph, found.values), "the output of the graph")]
+        )
+        interrupts = {it.id: encode(it.value, "the value of an interrupt") for it in found.interrupts}
         return Stop(number_of(found.metadata), interrupts, output, tuple(sorted(used - self.used)))
 
     def _check_limit(self, goal: int) -> None:
@@ -184,8 +209,8 @@ class GraphRun:
     def _goal(self, checkpoint: int) -> int:
         return max(checkpoint, self.start + PRELUDE) + 1
 
-    def _records(self, checkpoint: int) -> Records:
-        return Records(self.thread, self._goal(checkpoint), self.serde)
+    def _records(self, checkpoint: int, values: GraphValues) -> Records:
+        return Records(self.thread, self._goal(checkpoint), values)
 
 
 class _Stored:

@@ -16,6 +16,7 @@ from .._durable.flow import Flow
 from .._errors import MobulaError
 from . import _checkpoint_store as store
 from ._checkpointer import key_of, map_of
+from ._graph_values import GraphValues
 
 # The states of a record. A person has said that a call has had no effect (VOID), or that the calls with other
 # arguments are not repeats of it (APART).
@@ -67,8 +68,8 @@ class Doubt(NamedTuple):
 
 
 class Records:
-    def __init__(self, thread: str, superstep: int, serde: Any) -> None:
-        self.map, self.prefix, self.serde = map_of(thread), key_of("o", superstep, ""), serde
+    def __init__(self, thread: str, superstep: int, codec: GraphValues) -> None:
+        self.map, self.prefix, self.codec = map_of(thread), key_of("o", superstep, ""), codec
         self.known: dict[str, Record] = {}
 
     async def load(self) -> Doubt | None:
@@ -100,14 +101,14 @@ class Records:
         return store.write(self.map, {key: values.packed(list(self.known[key]))}, {})
 
     def stored(self, result: Any) -> list[Any]:
-        # LangGraph's serializer makes a list of a tuple, but a tool with an artifact has to return a tuple.
-        return [*self.serde.dumps_typed(result), type(result) is tuple]
+        # A tool with an artifact has to return a tuple, even if the artifact cannot be kept whole.
+        return [*self.codec.encode(result, "the result of a `once` function"), type(result) is tuple]
 
     def result_of(self, key: str) -> Any:
         if (record := self.known[key]).state == REFUSED:
             raise Fatal(record.outcome)
-        form, data, is_tuple = record.outcome
-        result = self.serde.loads_typed((form, bytes(data)))
+        *typed, is_tuple = record.outcome
+        result = self.codec.decode(typed)
         return tuple(result) if is_tuple else result
 
     async def settle(self, flow: Flow, doubt: Doubt) -> None:

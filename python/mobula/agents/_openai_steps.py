@@ -42,6 +42,9 @@ class Run(NamedTuple):
         self.endings.append(UserError(f"a workflow cannot use {what}: {remedy}"))
         raise self.endings[-1]
 
+    def name_of_tool(self, tool: str) -> str:
+        return f"{self.agent}.tool.{tool}"
+
     async def step(self, name: str, call: Call, *inputs: Any, **options: Any) -> Any:
         name = f"{self.agent}.{name}"
         with self._checked():
@@ -55,7 +58,7 @@ class Run(NamedTuple):
         settled: Callable[[Any], Any],
         **options: Any,
     ) -> Any:
-        name = f"{self.agent}.tool.{tool}"
+        name = self.name_of_tool(tool)
         with self._checked():
             for called in self.once_tools if options["once"] else ():
                 called.append(tool)

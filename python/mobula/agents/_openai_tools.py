@@ -19,6 +19,7 @@ from pydantic_core import to_jsonable_python
 from .._durable.errors import Fatal, described
 from ._openai_steps import Run, active_run
 from ._tools import as_returned, watching
+from ._values import whole_of, with_whole
 
 # The attributes that mark an object of the SDK.
 ONCE = "_mobula_once"
@@ -79,7 +80,7 @@ def stepped_tool(tool: Any, run: Run) -> Any:
             # The SDK exempts this message from the schema of the output.
             setattr(context, _DEFAULT_FAILURE_HANDLED_ATTR, True)
             return stored["error"]
-        return stored["output"]
+        return whole_of(run.flow, run.name_of_tool(tool.name), stored, stored["output"], _function_of(tool))
 
     async def needs_approval(context: Any, arguments: dict[str, Any], call_id: str) -> bool:
         # The SDK also asks for approval if validation changes the arguments, which only the original shows.
@@ -133,7 +134,8 @@ async def _call(tool: Any, context: Any, arguments: str, run: Run, working_copy:
         if run.config.trace_include_sensitive_data:
             span.span_data.input, span.span_data.output = arguments, output
     is_error = getattr(context, _DEFAULT_FAILURE_HANDLED_ATTR, False)
-    return {"error" if is_error else "output": _storable(tool, output), **_added(before, context.usage)}
+    stored = {"error": _as_read(tool, output)} if is_error else _stored(tool, output)
+    return {**stored, **_added(before, context.usage)}
 
 
 def _added(before: Any, after: Any) -> dict[str, Any]:
@@ -144,11 +146,20 @@ def _added(before: Any, after: Any) -> dict[str, Any]:
 
 
 def _settled(tool: Any, value: Any) -> dict[str, Any]:
+    return _stored(tool, as_returned(value, _function_of(tool)))
+
+
+def _function_of(tool: Any) -> Any:
     function = getattr(tool.on_invoke_tool, "_get_wrapped_callable", lambda: None)()
-    return {"output": _storable(tool, as_returned(value, function if callable(function) else None))}
+    return function if callable(function) else None
 
 
-def _storable(tool: Any, output: Any) -> Any:
+def _stored(tool: Any, output: Any) -> dict[str, Any]:
+    read = _as_read(tool, output)
+    return with_whole({"output": read}, output, read, _function_of(tool))
+
+
+def _as_read(tool: Any, output: Any) -> Any:
     """A value in JSON that the model reads as it would read the output."""
     if tool.output_json_schema is not None or "programmatic" in (tool.allowed_callers or ()):
         return to_jsonable_python(output, fallback=str)

@@ -24,7 +24,12 @@ from pydantic_ai.durable_exec import (
     durable_unit_scope,
     record_durable_unit,
 )
-from pydantic_ai.durable_exec._toolset import DynamicToolsResult, _ToolReturn, record_child_workflow_usage
+from pydantic_ai.durable_exec._toolset import (
+    DynamicToolsResult,
+    _ToolReturn,
+    is_tool_return,
+    record_child_workflow_usage,
+)
 
 from .._durable import values
 from .._durable.attempts import current_step
@@ -36,6 +41,7 @@ from ._contexts import step_with_context
 from ._pydantic_models import ask, compact, inputs_of, is_final, model_error, step_options
 from ._pydantic_tools import options_of
 from ._tools import as_returned, tool_step
+from ._values import whole_of, with_whole
 
 # The ids of models that a run was given begin with this. They differ between processes.
 GIVEN_MODEL = "mobula-given-"
@@ -134,24 +140,36 @@ class _Operation:
             raise
 
     async def _tool(self, flow: Flow, params: Any, options: dict[str, Any]) -> Any:
+        name, function = f"{self.backend.agent}.tool.{params.name}", _function_of(params)
+
+        def dump(outcome: Any) -> Any:
+            stored = self.operation.result_codec.dump(outcome)
+            if not is_tool_return(outcome):
+                return stored
+            return with_whole(stored, outcome.result, self._load(stored).result, function)
+
         async def handler(params: Any) -> Any:
             # What an agent in the tool adds to the usage of the run must be in the result, for replays.
             ctx = replace(params.ctx, usage=copy.deepcopy(params.ctx.usage))
             return await record_child_workflow_usage(ctx, self.operation.handler(replace(params, ctx=ctx)))
 
         def settled(value: Any) -> Any:
-            return self.operation.result_codec.dump(_ToolReturn(as_returned(value, _function_of(params))))
+            return dump(_ToolReturn(as_returned(value, function)))
 
-        name = f"{self.backend.agent}.tool.{params.name}"
         # The timeout of a hook or a run would leave a tool running, and report it as not done.
         is_shielded = bool(options.get("once")) and flow.patched("mobula.shield")
-        with self._unit(handler, params) as call, anyio.CancelScope(shield=is_shielded):
-            return self._load(await tool_step(flow, name, call, _deps(params), settled, **options))
+        with self._unit(handler, params, dump) as call, anyio.CancelScope(shield=is_shielded):
+            stored = await tool_step(flow, name, call, _deps(params), settled, **options)
+        if is_tool_return(outcome := self._load(stored)):
+            outcome.result = whole_of(flow, name, stored, outcome.result, function)
+        return outcome
 
     @contextmanager
-    def _unit(self, handler: Handler, params: Any) -> Iterator[Handler]:
+    def _unit(
+        self, handler: Handler, params: Any, dump: Callable[[Any], Any] | None = None
+    ) -> Iterator[Handler]:
         """Yields the body of a step, which takes the dependencies. Tells Pydantic AI whether it has run."""
-        has_run = False
+        has_run, encode = False, dump or self.operation.result_codec.dump
 
         async def body(deps: Any) -> Any:
             nonlocal has_run
@@ -160,7 +178,7 @@ class _Operation:
             _disable_threads.set(False)
             try:
                 with durable_unit_scope():
-                    return self.operation.result_codec.dump(await handler(_with_deps(params, deps)))
+                    return encode(await handler(_with_deps(params, deps)))
             except Exception as error:
                 if is_final(error):
                     raise Fatal(described(error)) from error
@@ -191,7 +209,7 @@ def _with_deps(params: Any, deps: Any) -> Any:
 
 
 def _function_of(params: Any) -> Any:
-    """The function whose annotation a settled value must fit. The tools of servers have none."""
+    """The function whose annotation describes the result. The tools of servers have none."""
     call = getattr(getattr(params, "tool", None), "call_func", None)
     function = getattr(getattr(call, "__self__", None), "function", None)
     with suppress(TypeError):
