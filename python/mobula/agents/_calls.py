@@ -11,10 +11,15 @@ from .._durable.attempts import current_step
 from .._durable.errors import Fatal, described
 from .._durable.flow import Flow
 from .._durable.providers import Failure
+from .._errors import MobulaError
 
 LIMITS = ("max_tokens", "max_completion_tokens", "max_output_tokens")
 
 Call = Callable[[], Awaitable[Any]]
+
+
+class InDoubt(MobulaError):
+    """Nobody knows whether a call has had its effect."""
 
 
 async def step(flow: Flow, name: str, call: Call, *inputs: Any, **options: Any) -> Any:

@@ -24,7 +24,7 @@ from . import _graph_parts as parts
 from ._checkpoint_attempt import AttemptCheckpointer
 from ._graph_gate import Gate, Halted
 from ._graph_meter import Limits, Meter, is_metered
-from ._graph_once import Guard, current_guard
+from ._graph_once import Guard, Unprotected, current_guard
 from ._graph_parts import Part
 from ._graph_records import Doubt, Records
 from ._graph_values import GraphValues, Typed
@@ -276,7 +276,7 @@ def _handle_failure(error: Exception, meter: Meter) -> None:
         current_step().retry_after(max(waits))
     # The 404 of a service that a node asks may pass.
     is_refused = failure.is_final and (hasattr(error, "status_code") or failure in of_models)
-    if is_refused or isinstance(error, (GraphRecursionError, InvalidUpdateError)):
+    if is_refused or isinstance(error, (GraphRecursionError, InvalidUpdateError, Unprotected)):
         raise Fatal(described(error)) from error
 
 

@@ -24,6 +24,7 @@ from langgraph.errors import GraphInterrupt
 
 from .._durable import apps
 from .._durable.errors import Fatal, described
+from .._errors import MobulaError
 from . import _checkpoint_store as store
 from ._checkpoint_attempt import AttemptCheckpointer
 from ._graph_gate import Halted
@@ -43,6 +44,10 @@ INTERRUPTED = "it has called `interrupt`, which belongs before the call of a `on
 
 current_guard: ContextVar[Guard] = ContextVar("mobula.graph.guard")
 _current_call = ContextVar("mobula.graph.call", default="")
+
+
+class Unprotected(MobulaError):
+    """A `once` function was not called. This is no `Fatal`, since its caller may have had an effect."""
 
 
 def guarded(function: Callable[..., Any], name: str) -> Callable[..., Any]:
@@ -260,7 +265,7 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
 
 def _guard_for(name: str) -> Guard | None:
     if (guard := current_guard.get(None)) is None and apps.is_worker:
-        raise Fatal(
+        raise Unprotected(
             f"`once` cannot protect {name!r} here: call it in a graph that `run` runs, and pass the context "
             "to any thread that you start, as `asyncio.to_thread` does"
         )

@@ -13,8 +13,8 @@ from .._durable import values
 from .._durable.attempts import current_step
 from .._durable.errors import Fatal
 from .._durable.flow import Flow
-from .._errors import MobulaError
 from . import _checkpoint_store as store
+from ._calls import InDoubt
 from ._checkpointer import key_of, map_of
 from ._graph_values import GraphValues
 
@@ -26,10 +26,6 @@ OTHER_ARGUMENTS = "it has succeeded, but its node has run again and now calls it
 
 #: The `once` functions of this process by their origins, for the types of their results.
 functions: dict[str, Callable[..., Any]] = {}
-
-
-class InDoubt(MobulaError):
-    """Nobody knows whether a call has had its effect."""
 
 
 class Record(NamedTuple):

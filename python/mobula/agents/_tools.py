@@ -20,7 +20,7 @@ from .._durable.attempts import current_step
 from .._durable.errors import Fatal, StepFailed, described
 from .._durable.flow import Flow
 from .._durable.providers import RETRIES
-from ._calls import as_result
+from ._calls import InDoubt, as_result
 from ._contexts import step_with_context
 
 # The key of a stored result which says that a tool with `once` was not reached, and why.
@@ -39,6 +39,8 @@ class ToolRun:
         self.begun: str | None = None
         #: The failure after which nobody knows whether that tool has had its effect.
         self.doubt: BaseException | None = None
+        #: The `Fatal` with which the function of a tool has said that it has had no effect.
+        self.refusal: Fatal | None = None
 
 
 current_tool: ContextVar[ToolRun | None] = ContextVar("mobula.tool", default=None)
@@ -87,8 +89,10 @@ def watching(tool: str, is_once: bool, is_answer: Callable[[BaseException], bool
     try:
         yield
     except BaseException as error:
+        if isinstance(error, Fatal):
+            run.refusal = error
         # The step's own tool would repeat the one that has begun, if the model called it again.
-        if run.begun and not isinstance(error, Fatal) and not is_answer(error):
+        elif run.begun and not is_answer(error):
             run.doubt = run.doubt or error
         raise
 
@@ -118,6 +122,9 @@ async def _attempt(name: str, call: Callable[[Any], Awaitable[Any]], context: An
     try:
         result = await call(context)
     except Exception as error:
+        # An error of the framework or the adapter, as about the result, says nothing about the effect.
+        if run.begun and error is not run.refusal:
+            run.doubt = run.doubt or error
         _raise_doubt(name, run)
         if not run.is_once or run.begun or isinstance(error, Fatal):
             raise
@@ -134,10 +141,14 @@ def _raise_doubt(name: str, run: ToolRun) -> None:
     if run.doubt is None:
         return
     if not run.is_once:
+        # The node sets `is_unknown` by the first words.
         raise Fatal(
-            f"{run.begun!r} has `once` and may have had its effect ({described(run.doubt)}), so {name!r}, "
-            "which runs its agent, is not repeated: give that tool `once` too, so that it can be settled"
+            f"outcome unknown: {run.begun!r} has `once` and may have had its effect "
+            f"({described(run.doubt)}), so {name!r}, which runs its agent, is not repeated: "
+            "give that tool `once` too, so that it can be settled"
         )
     if isinstance(run.doubt, asyncio.CancelledError):
         raise TimeoutError(f"{run.begun!r} was cancelled")
+    if isinstance(run.doubt, Fatal):
+        raise InDoubt(str(run.doubt)) from run.doubt
     raise run.doubt
