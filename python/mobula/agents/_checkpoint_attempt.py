@@ -32,6 +32,8 @@ class AttemptCheckpointer(Checkpointer):
     def __init__(self, meter: Meter, serde: Any, values: GraphValues, retired: Collection[str]) -> None:
         super().__init__(serde=serde)
         self.meter, self.gate, self.values, self.retired = meter, meter.gate, values, retired
+        #: The step's own key. The nodes may get that of an earlier step instead.
+        self.step_key = self.gate.step.key
         #: The parts in all checkpoints that were read or written, and in the latest of each namespace.
         self.used: set[Part] = set()
         self.latest: dict[str, set[Part]] = {}
@@ -42,10 +44,10 @@ class AttemptCheckpointer(Checkpointer):
 
     async def repeat_texts(self, thread: str) -> None:
         """Streams the text of the tasks that earlier attempts have finished."""
-        step = self.gate.step
-        for texts in (await store.perform(store.under(map_of(thread), key_of("t", step.key, "")))).values():
+        found = await store.perform(store.under(map_of(thread), key_of("t", self.step_key, "")))
+        for texts in found.values():
             for text in unpacked(texts):
-                step.write(text)
+                self.gate.step.write(text)
 
     def compare(self, saved: CheckpointTuple, graph: Any, is_resumed: bool) -> bool:
         """Whether the graph has all that a checkpoint needs. New input discards the tasks of a checkpoint."""
@@ -105,7 +107,7 @@ class AttemptCheckpointer(Checkpointer):
         self.used.update(parts.in_writes(writes, parts.path_of(namespace_of(config))))
         has_finished = any(channel not in WRITES_IDX_MAP for channel, _ in writes)
         texts = self.meter.take_texts(task) if has_finished else []
-        further = {key_of("t", self.gate.step.key, task): packed(texts)} if texts else {}
+        further = {key_of("t", self.step_key, task): packed(texts)} if texts else {}
         yield from super()._put_writes(config, writes, task, path, further)
 
     def _encoded(self, channel: str, value: Any) -> Any:

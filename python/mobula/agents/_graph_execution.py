@@ -125,9 +125,8 @@ class GraphRun:
             raise
         except asyncio.CancelledError:
             if doubt := await self._find_doubt():
-                self.flow._warn(
-                    f"the graph was cancelled during a call of {doubt.name!r}, which may have its effect"
-                )
+                call = f"{doubt.name!r} with the key {doubt.sent_key}" if doubt.sent_key else repr(doubt.name)
+                self.flow._warn(f"the graph was cancelled during a call of {call}, which may have its effect")
             raise
 
     async def _attempt(self, checkpoint: int, state: Any, answers: dict[str, Any]) -> Stop:
@@ -140,6 +139,8 @@ class GraphRun:
         try:
             if doubt := await records.load():
                 return _postponed(checkpoint, doubt)
+            # A superstep that was in doubt goes on in a further step, where a repeated call needs its key.
+            gate.step.key = records.sent_key() or gate.step.key
             if gate.step.attempt > 1:
                 await guard.saver.repeat_texts(self.thread)
             context = Snapshot(self.context)

@@ -11,7 +11,7 @@ from typing import Any, Callable, NamedTuple
 
 from .._durable import values
 from .._durable.attempts import current_step
-from .._durable.errors import Fatal
+from .._durable.errors import Fatal, described
 from .._durable.flow import Flow
 from . import _checkpoint_store as store
 from ._calls import InDoubt
@@ -47,6 +47,8 @@ class Record(NamedTuple):
     state: str = BEGUN
     #: Why it is in doubt or was refused, or else its result as `Records.stored` returns it.
     outcome: Any = NO_OUTCOME
+    #: What `current_step().key` was in the call. Release 0.4.0 has not recorded it.
+    sent_key: str = ""
 
     def may_be(self, call: Record) -> bool:
         """Whether a call may repeat this one, whatever its arguments are."""
@@ -61,6 +63,12 @@ class Doubt(NamedTuple):
     name: str
     origin: str
     reason: str
+    sent_key: str = ""
+
+    def explained(self, text: str) -> str:
+        """The status of a workflow also shows the key of the step that asks, which nobody has received."""
+        key = f"the key {self.sent_key}" if self.sent_key else "the key of the step `graph` that made it"
+        return f"this step only asks, so look for {key}, which the call of {self.name!r} has had: {text}"
 
 
 class Records:
@@ -77,13 +85,18 @@ class Records:
         )
 
     def doubt(self, key: str, reason: str) -> Doubt:
-        return Doubt(key, self.known[key].name, self.known[key].origin, reason)
+        record = self.known[key]
+        return Doubt(key, record.name, record.origin, reason, record.sent_key)
+
+    def sent_key(self) -> str | None:
+        """The key that the calls of this superstep have had so far."""
+        return next((it.sent_key for it in self.known.values() if it.sent_key), None)
 
     def add(self, call: Record) -> str:
         """Returns the key of a new record. Another attempt that made the same call would get the same."""
         slot = f"{self.prefix}{sha256(values.packed(list(call))).hexdigest()[:32]}/"
         key = f"{slot}{sum(it.startswith(slot) for it in self.known):06}"
-        self.known[key] = call._replace(token=secrets.token_hex(8))
+        self.known[key] = call._replace(token=secrets.token_hex(8), sent_key=current_step().key)
         return key
 
     def claim(self, key: str) -> store.Plan[bool]:
@@ -113,10 +126,13 @@ class Records:
         def convert(value: Any) -> list[Any]:
             function = functions.get(doubt.origin)
             kind = values.annotation_of(function, "return") if function else Any
-            return self.stored(values.decode_sent(values.packed(value), kind, is_new=True))
+            try:
+                return self.stored(values.decode_sent(values.packed(value), kind, is_new=True))
+            except Exception as error:
+                raise InDoubt(doubt.explained(described(error))) from error
 
         asking = flow.options(name=doubt.name, once=True)._settled_by(convert)
-        outcome = await asking.step(_ask, doubt.reason)
+        outcome = await asking._depending_on(doubt.reason).step(_ask, doubt.explained(doubt.reason))
         await flow.options(name="settle graph").step(self._record, doubt, outcome)
 
     async def _record(self, doubt: Doubt, outcome: list[Any]) -> None:
