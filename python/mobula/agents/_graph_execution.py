@@ -22,6 +22,7 @@ from .._durable.flow import Flow
 from .._durable.providers import Failure
 from . import _graph_parts as parts
 from ._checkpoint_attempt import AttemptCheckpointer
+from ._graph_counters import tracked
 from ._graph_gate import Gate, Halted
 from ._graph_meter import Limits, Meter, is_metered
 from ._graph_once import Guard, Unprotected, current_guard
@@ -85,7 +86,8 @@ class GraphRun:
 
     def __post_init__(self) -> None:
         self.offered, self.serde = parts.offered_by(self.graph), self.graph.checkpointer.serde
-        self.checkpoint = self.start
+        #: The latest checkpoint, and the one at which LangGraph alone would last have been invoked.
+        self.checkpoint = self.invocation = self.start
         self.values = GraphValues(self.serde, self.warnings, partial(stop_at_unreadable, self.flow, STATE))
 
     async def drive(self, steps: Flow, state: Any, answer: Callable[[Any], Awaitable[Any]]) -> Any:
@@ -93,6 +95,7 @@ class GraphRun:
         while not stop.output:
             if not stop.is_postponed:
                 answers = {id: await answer(decode(value)) for id, value in stop.interrupts.items()}
+                self.invocation = self.checkpoint if answers else self.invocation
             stop = await self._superstep(steps, state if self.checkpoint == self.start else None, answers)
             self.used.update(stop.used)
             if stop.has_changed_context:
@@ -164,6 +167,7 @@ class GraphRun:
     async def _advance(self, guard: Guard, checkpoint: int, state: Any, answers: dict[str, Any]) -> Stop:
         graph, saver = copy(self.graph), guard.saver
         graph.checkpointer = saver
+        graph.channels = {name: tracked(it, self.invocation) for name, it in graph.channels.items()}
         place = merge_configs(self.config, {"configurable": {"thread_id": self.thread}})
         saved, goal = (
             await saver.aget_tuple({"configurable": {"thread_id": self.thread}}),

@@ -16,7 +16,6 @@ from typing import Any, Callable, Optional, TypeVar
 try:
     from langchain_core.runnables.config import merge_configs
     from langchain_core.tools import StructuredTool, Tool
-    from langgraph.channels import UntrackedValue
     from langgraph.graph.state import CompiledStateGraph, StateGraph
     from langgraph.types import Command
 except ImportError as error:
@@ -30,6 +29,7 @@ from .._durable.providers import MAX_TOKENS, default_timeout
 from .._durable.queues import Queue
 from .._durable.steps import Duration, milliseconds
 from ._checkpointer import Checkpointer
+from ._graph_counters import check_untracked
 from ._graph_execution import EMPTY, GraphRun, number_of
 from ._graph_meter import Limits
 from ._graph_once import guarded
@@ -189,9 +189,7 @@ def _compiled(graph: StateGraph | CompiledStateGraph) -> CompiledStateGraph:
         compiled = copy(graph)
         # Compiling tells a strict serializer the types of the state.
         compiled.checkpointer = graph.builder.compile(checkpointer=Checkpointer()).checkpointer
-    for name, channel in compiled.channels.items():
-        if isinstance(channel, UntrackedValue):
-            raise ValueError(f"the channel {name!r} is untracked, so it would be lost between two steps")
+    check_untracked(compiled.channels)
     return compiled
 
 
