@@ -38,6 +38,7 @@ from .._durable.flow import Flow, current_flow
 from .._durable.providers import ModelOptions
 from ._calls import is_added, warn_of_new_toolset
 from ._contexts import step_with_context
+from ._pydantic_limits import queued
 from ._pydantic_models import ask, compact, inputs_of, is_final, model_error, step_options
 from ._pydantic_tools import options_of
 from ._tools import as_returned, tool_step
@@ -109,7 +110,7 @@ class _Operation:
         if isinstance(kind, (ModelRequestId, ModelCompactMessagesId)):
             return await self._model(flow, params)
         if isinstance(kind, ToolsetCallToolId):
-            return await self._tool(flow, params, config or {})
+            return await self._tool(flow, params, queued(config or {}))
         if (getattr(kind, "model_id", None) or "").startswith(GIVEN_MODEL):
             kind = replace(kind, model_id=None)
         name = JournalOperationNamer(agent).operation_name(kind)
@@ -123,7 +124,7 @@ class _Operation:
         kind, backend = self.operation.operation_id, self.backend
         is_request = isinstance(kind, ModelRequestId)
         request = params if is_request else params.request_context
-        options = step_options(request, backend.model_of(params.model_id), backend.model_options)
+        options = queued(step_options(request, backend.model_of(params.model_id), backend.model_options))
         send = partial(
             ask if is_request else compact, self.operation.handler, reserved=options["reserve"]["tokens"]
         )

@@ -28,12 +28,14 @@ from .._durable.flow import current_flow
 from .._durable.providers import EXTRA_TOKENS, MAX_TOKENS, RETRIES, ModelOptions
 from .._durable.queues import Queue
 from .._durable.steps import Duration
+from ._pydantic_limits import install_limits
 from ._pydantic_models import ServingModel, current_bill, writing_text
 from ._pydantic_steps import GIVEN_MODEL, Backend
 from ._pydantic_tools import METADATA_KEY, WatchedToolset, has_stated_once, install_meter, watching_tool
 
 __all__ = ["MobulaDurability"]
 
+install_limits()
 install_meter()
 
 
