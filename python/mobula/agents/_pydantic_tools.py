@@ -48,8 +48,8 @@ class WatchedToolset(WrapperToolset):  # type: ignore[misc]
 
 
 def watching_tool(definition: Any) -> AbstractContextManager[None]:
-    is_answer = partial(_is_answer, has_stated_once(definition))
-    return watching(definition.name, bool(options_of(definition).get("once")), is_answer)
+    is_harmless = partial(is_answer, has_stated_once(definition))
+    return watching(definition.name, bool(options_of(definition).get("once")), is_harmless)
 
 
 def has_stated_once(definition: Any) -> bool:
@@ -72,14 +72,14 @@ def _stated(definition: Any) -> Mapping[str, Any]:
     return (definition.metadata or {}).get(METADATA_KEY) or {}
 
 
-def _is_answer(is_stated_once: bool, error: BaseException) -> bool:
+def is_answer(is_stated_once: bool, error: BaseException) -> bool:
     """Pydantic AI itself raises `ModelRetry` at the timeout of a tool, and for each error of MCP."""
     if isinstance(error, (ApprovalRequired, CallDeferred)):
         return True
     if _may_have_run(error):
         return False
     if isinstance(error, ToolRetryError):
-        return error.__cause__ is not None and _is_answer(is_stated_once, error.__cause__)
+        return error.__cause__ is not None and is_answer(is_stated_once, error.__cause__)
     is_from_mcp = any(it.f_code.co_name == "_raise_mcp_tool_error" for it, _ in walk_tb(error.__traceback__))
     if not is_from_mcp:
         return isinstance(error, (ModelRetry, ToolFailed))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterable, Mapping
 from datetime import datetime, timedelta, timezone
-from typing import Any, Callable, NoReturn
+from typing import Any, Callable, NoReturn, TypeVar
 from weakref import WeakValueDictionary
 
 try:
@@ -30,17 +30,28 @@ from .._durable.queues import Queue
 from .._durable.steps import Duration
 from ._pydantic_limits import install_limits
 from ._pydantic_models import ServingModel, current_bill, writing_text
+from ._pydantic_outputs import OPTIONS, current_output, install_outputs
 from ._pydantic_steps import GIVEN_MODEL, Backend
-from ._pydantic_tools import METADATA_KEY, WatchedToolset, has_stated_once, install_meter, watching_tool
+from ._pydantic_tools import (
+    METADATA_KEY,
+    TOOL_OPTIONS,
+    WatchedToolset,
+    has_stated_once,
+    install_meter,
+    watching_tool,
+)
 
-__all__ = ["MobulaDurability"]
+__all__ = ["MobulaDurability", "output_options"]
+
+Function = TypeVar("Function", bound=Callable[..., Any])
 
 install_limits()
 install_meter()
+install_outputs()
 
 
 class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
-    """Makes each call of a model, a function tool or an MCP server a step, if the agent runs in a workflow.
+    """Makes each call of a model, a tool or an output function a step, if the agent runs in a workflow.
 
     Anywhere else the agent works as usual. It needs a `name`, and each toolset needs an `id`.
 
@@ -53,7 +64,8 @@ class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
     Pydantic AI's other engines.
 
     A tool takes options of `Flow.options` from its metadata, such as `metadata={"mobula": {"once": True}}`.
-    What it changes in `ctx.deps` is recorded with its result.
+    An output function takes them from `output_options`. What either changes in `ctx.deps` is recorded with
+    its result.
     A run raises `StepFailed` when a call has no attempt left, `OverBudget`, and `UserError` for a toolset
     whose calls cannot be steps.
 
@@ -144,6 +156,14 @@ class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
         with watching_tool(tool_def):
             return await super().wrap_tool_execute(ctx, tool_def=tool_def, **call)
 
+    async def wrap_output_process(self, ctx: Any, *, output: Any, handler: Any, **details: Any) -> Any:
+        """Lets the output function that this leads to find the capability."""
+        token = current_output.set((self, ctx))
+        try:
+            return await handler(output)
+        finally:
+            current_output.reset(token)
+
     async def on_run_error(self, ctx: Any, *, error: BaseException) -> NoReturn:
         """Raises the error of a model as `StepFailed` again, which fails a workflow for good."""
         causes = [it.__cause__ if _is_rebuilt(it) else it for it in leaves(error)]
@@ -196,6 +216,29 @@ class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
 
     def _model_with(self, model_id: str | None) -> Any:
         return {**self._registered_models, **self._given_models}.get(model_id or "default")
+
+
+def output_options(*, step: bool = True, **options: Any) -> Callable[[Function], Function]:
+    """Sets the options of the step in which an output function or the action of a choice runs.
+
+    They are `once`, `pauses`, `queue`, `reserve`, `retries` and `timeout`, as in `Flow.options`. An exception
+    is retried only if `retries` or `pauses` is set. With `step=False` the function is code of the workflow,
+    which may use its `flow` and runs again in each replay. Raises `TypeError` for any other option.
+
+        @output_options(once=True)
+        def refund(cents: int) -> Receipt: ...
+
+        agent = Agent(model, name="clerk", output_type=refund, capabilities=[MobulaDurability()])
+    """
+    for name in options.keys() - (TOOL_OPTIONS if step else ()):
+        known = f"one of {', '.join(TOOL_OPTIONS)}" if step else "none with `step=False`"
+        raise TypeError(f"an output function cannot have the option {name!r}: use {known}")
+
+    def mark(function: Function) -> Function:
+        setattr(function, OPTIONS, options if step else False)
+        return function
+
+    return mark
 
 
 def _watched(build: Callable[[Any], Any], toolset: Any) -> Any:
