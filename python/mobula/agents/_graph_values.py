@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from importlib import import_module
 from typing import Any, Callable, NoReturn
 
+from langchain_core.messages import BaseMessage
 from langgraph.checkpoint.serde._msgpack import SAFE_MSGPACK_TYPES
 from langgraph.types import Send
 
@@ -52,6 +54,13 @@ class GraphValues(Forms):
             return self.value_of(values.unpacked(bytes(typed[1])))
         except Exception as error:
             self._on_unreadable(described(error))
+
+    def form_of(self, value: Any) -> Any:
+        if isinstance(value, BaseMessage):
+            # Each superstep writes and reads all messages, and validating them would take most of its time.
+            with suppress(SerializationError):
+                return self._by_fields(value)
+        return super().form_of(value)
 
     def value_of(self, form: Any) -> Any:
         if type(form) is list and form[0] == "foreign":
