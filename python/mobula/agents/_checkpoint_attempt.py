@@ -112,7 +112,7 @@ class AttemptCheckpointer(Checkpointer):
 
     def _encoded(self, channel: str, value: Any) -> Any:
         if channel == ERROR:
-            # LangGraph keeps only the text of an exception, and gives that to no node.
+            # LangGraph keeps only the text of the exception, which is no part of the state.
             return super()._encoded(channel, value)
         return self.values.encode(value, f"the channel {channel!r} of the graph")
 

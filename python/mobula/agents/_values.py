@@ -23,6 +23,7 @@ import sys
 from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import cached_property
 from itertools import chain
 from typing import Any, Callable, NoReturn
 
@@ -64,7 +65,7 @@ class Forms:
             return self._by_fields(value)
         except SerializationError:
             with suppress(Exception):
-                if is_whole(value, self.value_of(form := self._by_framework(value))):
+                if _is_alike(value, self.value_of(form := self._by_framework(value))):
                     return form
             raise
 
@@ -94,7 +95,7 @@ class Forms:
         given = sorted(value.model_fields_set) if is_model(type(value)) else None
         is_kept = False
         with suppress(Exception):
-            is_kept = fields is not None and is_whole(
+            is_kept = fields is not None and _is_alike(
                 value, self._record(self._class_at(path), fields, given)
             )
         if fields is None or not is_kept:
@@ -207,6 +208,19 @@ def _modules_in(form: Any) -> Iterator[str]:
             yield form[1].partition(":")[0]
         for part in form[2].values() if form[0] == "fields" else form[1:]:
             yield from _modules_in(part)
+
+
+def _is_alike(value: Any, rebuilt: Any) -> bool:
+    """Only the codec stores what a record holds besides its fields, so other forms must not need to."""
+    return is_whole(value, rebuilt) and is_whole(_attributes_of(value), _attributes_of(rebuilt))
+
+
+def _attributes_of(value: Any) -> dict[str, Any]:
+    if (fields := fields_of(value)) is None:
+        return {}
+    held = {**getattr(value, "__dict__", {}), **(getattr(value, "__pydantic_private__", None) or {})}
+    names = sorted(held.keys() - fields.keys())
+    return {it: held[it] for it in names if not isinstance(getattr(type(value), it, None), cached_property)}
 
 
 def _is_scalar(value: Any) -> bool:
