@@ -13,6 +13,7 @@ from pathlib import Path
 from unittest import mock
 
 import agents_comparison
+import agents_values
 import mobula
 import skips
 from agents_model import Model, notes
@@ -259,6 +260,13 @@ class OnNode(agents_comparison.Comparison, WithModel):
         self.addCleanup(self.release, "slow")
         script = [[["look", {"name": "slow"}], ["explode", {}]], "unused"]
         self.assertRaisesRegex(mobula.WorkflowFailed, "clerk.tool.explode.*broken", self.answer, script)
+
+    def test_the_result_of_a_tool_is_whole_or_reported(self):
+        calls = [["sample", {"index": index}] for index in range(len(agents_values.VALUES))]
+        run = self.start([[*calls, ["local", {}]], "done"], "with_samples")
+        *seen, local = json.loads(run.result(PATIENCE_S))
+        agents_values.check(self, seen, run.info().warnings)
+        self.assertRegex(local, r"\.Local\(cents=5\)$")
 
     def test_a_step_is_located_in_the_code_of_the_program(self):
         self.answer(PARALLEL)

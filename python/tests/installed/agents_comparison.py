@@ -29,6 +29,13 @@ class Receipt:
     cents: int
 
 
+class Garbled:
+    """Has a form neither as text nor in JSON."""
+
+    def __str__(self):
+        raise mobula.Fatal("this is not the tool's word")
+
+
 @dataclass
 class Trial:
     name: str
@@ -127,6 +134,7 @@ TRIALS = (
     Trial("Mobula's limit on responses", [LONG], "with_responses", options={"max_tokens": 3}, better=IMPOSED),
     Trial("once and an exception", paying("transfer", then="raise"), **PAID),
     Trial("once and a bad receipt", paying("transfer", then="misread"), **PAID),
+    Trial("once and a result without a form", paying("transfer", then="garble"), **PAID),
     Trial("once and a timeout", paying("hurry", then="hang"), **PAID),
     Trial("an MCP server ends", paying("ship", name="crash"), "with_mcp", **SETTLED),
     Trial("an MCP server fails", paying("ship", name="invalid"), "with_mcp", **SETTLED),
@@ -186,9 +194,12 @@ class Comparison:
         if trial.settled is not None:
             self.assertRaisesRegex(mobula.WorkflowStuck, "in doubt", run.result, PATIENCE_S)
             if isinstance(trial.settled, dict):
-                with self.assertRaises(subprocess.CalledProcessError) as refusal:
-                    self.flows("settle", run.id, "--done", '"no receipt"')
-                self.assertIn("Receipt", refusal.exception.stderr)
+                try:
+                    # The command waits only a few seconds for a busy worker to check the value.
+                    self.assertIn("not recorded yet", self.flows("settle", run.id, "--done", '"no receipt"'))
+                except subprocess.CalledProcessError as refusal:
+                    self.assertIn("Receipt", refusal.stderr)
+                eventually(lambda: "Receipt" in run.status().reason)
             self.flows("settle", run.id, "--done", json.dumps(trial.settled))
             eventually(lambda: run.status().status != "stuck")
         return run.result(PATIENCE_S), self.report(run.id)

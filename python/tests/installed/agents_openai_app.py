@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import json
 import sys
 from contextlib import nullcontext
 from dataclasses import dataclass, field
@@ -10,8 +11,9 @@ from pathlib import Path
 
 import mobula
 import pydantic
-from agents_comparison import PHOTO, Receipt, client_at, outcome_of
+from agents_comparison import PHOTO, Garbled, Receipt, client_at, outcome_of
 from agents_model import note, switch_off_telemetry
+from agents_values import VALUES
 
 switch_off_telemetry()
 
@@ -99,6 +101,8 @@ async def transfer(ctx: RunContextWrapper[Job], then: str) -> Receipt:
     note(ctx.context.folder, "pay")
     if then == "raise":
         raise TimeoutError("the bank has not answered")
+    if then == "garble":
+        return Garbled()
     if then == "hang":
         await asyncio.Event().wait()
     return pydantic.TypeAdapter(Receipt).validate_python({"cents": "many" if then == "misread" else 5})
@@ -243,3 +247,27 @@ async def with_late_tool(job):
             agent.tools.append(agents.function_tool(lambda: "", name_override="late"))
 
     return await plain(job, hooks=Hooks())
+
+
+async def with_samples(job):
+    """Returns what a guardrail gets. Only its annotation tells the class of the last result."""
+    seen = {}
+
+    @dataclass
+    class Local:
+        cents: int
+
+    @agents.tool_output_guardrail
+    def watch(data):
+        seen[json.loads(data.context.tool_arguments).get("index", len(VALUES))] = repr(data.output)
+        return agents.ToolGuardrailFunctionOutput.allow()
+
+    async def sample(index: int):
+        return VALUES[index]
+
+    async def local() -> Local:
+        return Local(5)
+
+    tools = [function_tool(it, tool_output_guardrails=[watch]) for it in (sample, local)]
+    await run(agent_for(job, tools=tools), job.script)
+    return json.dumps([seen[it] for it in sorted(seen)])

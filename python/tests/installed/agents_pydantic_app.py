@@ -1,6 +1,7 @@
 """The agents of Pydantic AI that the tests run."""
 
 import asyncio
+import json
 import sys
 from dataclasses import dataclass, field
 from functools import cache
@@ -8,14 +9,15 @@ from pathlib import Path
 
 import mobula
 import pydantic
-from agents_comparison import PHOTO, Receipt, client_at, outcome_of
+from agents_comparison import PHOTO, Garbled, Receipt, client_at, outcome_of
 from agents_model import note, switch_off_telemetry
+from agents_values import VALUES
 
 switch_off_telemetry()
 
 import pydantic_ai  # noqa: E402
 from mobula._durable.flow import current_flow  # noqa: E402
-from mobula.agents.pydantic_ai import MobulaDurability  # noqa: E402
+from mobula.agents.pydantic_ai import MobulaDurability, output_options  # noqa: E402
 from pydantic_ai import Agent, ExternalToolset, ModelResponse, RunContext, TextPart, Tool, toolsets  # noqa: E402
 from pydantic_ai.capabilities import Hooks, ModelFallback  # noqa: E402
 from pydantic_ai.models.fallback import FallbackModel  # noqa: E402
@@ -75,6 +77,8 @@ async def transfer(ctx: RunContext[Job], then: str) -> Receipt:
     note(ctx.deps.folder, "pay")
     if then == "raise":
         raise TimeoutError("the bank has not answered")
+    if then == "garble":
+        return Garbled()
     if then == "hang":
         await asyncio.Event().wait()
     if then == "dawdle":
@@ -282,3 +286,91 @@ async def with_late_toolset(job):
 
 async def with_misspelt_option(job):
     return await plain(job, tools=[Tool(pay, metadata={"mobula": {"onse": True}})])
+
+
+async def with_samples(job):
+    """Returns what the messages have. Only its annotation tells the class of the last result."""
+
+    @dataclass
+    class Local:
+        cents: int
+
+    async def sample(index: int):
+        return VALUES[index]
+
+    async def local() -> Local:
+        return Local(5)
+
+    result = await agent_for(job, tools=[sample, local]).run(job.script)
+    return json.dumps([repr(it.content) for it in result.all_messages()[2].parts])
+
+
+async def with_outputs(job):
+    """Ends one run with each kind of function that a model can call for its output."""
+
+    @output_options(once=True)
+    def refund(ctx: RunContext[Job], cents: int) -> Receipt:
+        if cents > 5:
+            raise pydantic_ai.ModelRetry("too much")
+        ctx.deps.count += cents
+        note(job.folder, "refund")
+        return Receipt(cents)
+
+    async def split(text: str):
+        return tuple(note(job.folder, it) for it in text.split())
+
+    def close():
+        return {note(job.folder, "close")}
+
+    action = pydantic_ai.Choices({"close": pydantic_ai.Choice("Closes the ticket.", value=close)})
+    runs = (
+        (refund, [[["final_result", {"cents": it}]] for it in (9, 5)]),
+        (pydantic_ai.TextOutput(split), ["a b"]),
+        (action, [[["final_result", {"response": "close"}]]]),
+    )
+    agent = agent_for(job, tools=[])
+    outputs = [(await agent.run(json.dumps(it), deps=job, output_type=kind)).output for kind, it in runs]
+    await current_flow().signal("approved")
+    return f"{outputs} {job.count}"
+
+
+async def with_outputs_that_repeat(job):
+    flow = current_flow()
+
+    async def with_flow(text: str):
+        return await flow.step(str.upper, text)
+
+    @output_options(step=False)
+    async def stated(text: str):
+        return await flow.step(str.title, text)
+
+    async def unstorable(ctx: RunContext[Job], text: str):
+        ctx.deps.count += 1
+        return lambda: text
+
+    agent = agent_for(job, tools=[])
+    first, second, third = [
+        (await agent.run(job.script, deps=job, output_type=pydantic_ai.TextOutput(it))).output
+        for it in (with_flow, stated, unstorable)
+    ]
+    await flow.signal("approved")
+    return f"{first} {second} {third()} {job.count}"
+
+
+async def with_output_that_pays(job):
+    @output_options(once=True)
+    async def finish(ctx: RunContext[Job], then: str) -> Receipt:
+        return await transfer(ctx, then)
+
+    return await plain(job, output_type=finish)
+
+
+LIMITER = pydantic_ai.ConcurrencyLimiter(1, name="clerks")
+
+
+async def with_limiter(job):
+    return await plain(job, max_concurrency=LIMITER)
+
+
+async def with_own_limit(job):
+    return await plain(job, max_concurrency=1, max_tool_concurrency=1)

@@ -9,7 +9,12 @@ from typing import Annotated, Any, TypedDict
 import mobula
 from agents_model import note
 from langchain.agents import create_agent
-from langchain.agents.middleware import HumanInTheLoopMiddleware, ToolRetryMiddleware
+from langchain.agents.middleware import (
+    HumanInTheLoopMiddleware,
+    ModelCallLimitMiddleware,
+    ToolCallLimitMiddleware,
+    ToolRetryMiddleware,
+)
 from langchain.agents.structured_output import ToolStrategy
 from langchain_core.caches import InMemoryCache
 from langchain_core.tools import tool
@@ -142,6 +147,11 @@ def approving(model):
     return agent(model, middleware=[HumanInTheLoopMiddleware({"pay": True})])
 
 
+def limited(model):
+    limits = [ToolCallLimitMiddleware(tool_name="pay", run_limit=1), ModelCallLimitMiddleware(run_limit=2)]
+    return create_agent(model, [pay], middleware=limits)
+
+
 def retrying_tools(model):
     return agent(model, middleware=[ToolRetryMiddleware(initial_delay=0.01, jitter=False)])
 
@@ -242,6 +252,7 @@ SAME = {
     "an approval": Case(approving, [[PAY], "{}"], answer={"decisions": [{"type": "approve"}]}, payments=1),
     "a rejection": Case(approving, [[PAY], "No"], answer={"decisions": [{"type": "reject"}]}),
     "retries of tools": Case(retrying_tools, [[PAY, ["look", {"name": "nothing"}]], "{}"], payments=1),
+    "limits on calls": Case(limited, [[PAY], [PAY], "unused"], payments=1),
     "an agent with a type": Case(typed_agent, [[["Verdict", {"cents": 5}]]]),
     "an agent as a node": Case(nested, [[PAY], "{}"], options={"tokens": 2_000, "calls": 2}, payments=1),
     "an agent in a tool": Case(delegating, None, payments=1),

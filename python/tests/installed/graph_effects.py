@@ -7,11 +7,14 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Annotated, Any
 
 import mobula
+from agents_values import VALUES
 from graph_app import Log, note, notes, parallel
-from langchain_core.messages import AIMessage
+from langchain_core.messages import AIMessage, ToolMessage
 from langchain_core.tools import tool
+from langgraph.channels import UntrackedValue
 from langgraph.config import get_config
 from langgraph.graph import END, START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
@@ -37,11 +40,14 @@ def is_first(name):
 
 @once
 def pay(cents: int, then: str = "") -> Receipt:
+    note(f"key:{mobula.current_step().key}")
     if is_first("pay") and then:
         if then == "kill":
             os.kill(os.getpid(), signal.SIGKILL)
         if then == "interrupt":
             interrupt("Sure?")
+        if then == "stray":
+            ThreadPoolExecutor().submit(pay, cents).result()
         if then == "linger":
             return time.sleep(LIMIT_S + 0.5) or Receipt(cents)
         raise {"timeout": TimeoutError, "decline": mobula.Fatal}[then]("no receipt")
@@ -181,6 +187,7 @@ EFFECTS = {
     "exception": alone(paying("timeout"), **AGAIN, **HANDLED),
     "question": alone(paying("interrupt")),
     "kill": alone(paying("kill")),
+    "stray": alone(paying("stray")),
     "tool": alone(with_tool_node),
     "other arguments": alone(pay_differently),
     "questions": alone(fail_between_questions),
@@ -196,6 +203,55 @@ async def effect(flow: mobula.Flow, which: tuple[str, str, dict]) -> list:
     options = {"config": {"configurable": {"folder": folder}}, "pauses": (0.01, 0.01), **options}
     answer = lambda question: asyncio.sleep(0, question.upper())  # noqa: E731
     return (await run(EFFECTS[name], {"log": []}, on_interrupt=answer, **options))["log"]
+
+
+@mobula.workflow("graph.samples/1")
+async def samples(flow: mobula.Flow) -> list[list[str]]:
+    """Returns the values as they arrive on each of their ways through a graph."""
+    names = [f"v{index}" for index in range(len(VALUES))]
+    State = type(Log)("State", (), {"__annotations__": {**Log.__annotations__, **dict.fromkeys(names, Any)}})
+    makers = [once(lambda it=it: it) for it in VALUES]
+
+    def write(state):
+        made = [make() for make in makers]
+        # The node runs again, and then gets the stored results.
+        interrupt(VALUES[0])
+        return {**dict(zip(names, VALUES)), "log": [[repr(it) for it in made]]}
+
+    def send(state):
+        messages = [ToolMessage("", tool_call_id="1", artifact=it) for it in VALUES[:-1]]
+        return [Send("receive", messages)]
+
+    def receive(messages):
+        return {"log": [[*(repr(it.artifact) for it in messages), "not sent"]]}
+
+    def read(state):
+        return {"log": [[repr(state[it]) for it in names]]}
+
+    async def answer(question):
+        assert repr(question) == repr(VALUES[0])
+        return True
+
+    graph = StateGraph(State).add_node(write).add_sequence([receive, read]).add_edge(START, "write")
+    state = await run(graph.add_conditional_edges("write", send), {"log": []}, on_interrupt=answer)
+    return state["log"]
+
+
+@mobula.workflow("graph.counters/1", fails_on=(ValueError,))
+async def counters(flow: mobula.Flow, is_secret: bool) -> list:
+    """Counts through an interrupt, and again in a second run on the same thread."""
+
+    class State(Log):
+        count: Annotated[str if is_secret else int, UntrackedValue]
+
+    def count(state):
+        return {"count": state.get("count", 0) + 1, "log": [state.get("count", 0)]}
+
+    nodes = [("a", count), ("b", count), ("ask", lambda state: interrupt("?")), ("c", count), ("d", count)]
+    graph = StateGraph(State).add_sequence(nodes).add_edge(START, "a")
+    for _ in range(2):
+        state = await run(graph, {"log": []}, thread=flow.id, on_interrupt=lambda _: asyncio.sleep(0, {}))
+    return state["log"]
 
 
 def reply(state):
@@ -220,6 +276,11 @@ async def turn(flow: mobula.Flow, which: tuple[str, list[str]]) -> list:
         return []
 
 
+@dataclass
+class Kept:
+    cents: str if os.environ.get("GRAPH_RELEASE") == "2" else int
+
+
 def release_of(change):
     """The graph as it is before a change, or after it if the environment says so."""
     is_changed = os.environ.get("GRAPH_RELEASE") == "2"
@@ -236,12 +297,13 @@ def release_of(change):
     def hidden(state):
         return parallel(**{named("hidden", "ask"): ask}).compile().invoke({"log": []})
 
-    State = type(Log)(
-        "State", (), {"__annotations__": {**Log.__annotations__, named("channel", "cents"): int}}
-    )
+    channels = {**Log.__annotations__, named("channel", "cents"): int, "kept": Any}
+    State = type(Log)("State", (), {"__annotations__": channels})
     review, inner = named("node", "review"), parallel(**{named("subgraph", "ask"): ask}).compile()
     graph = StateGraph(State).add_node(review, {"subgraph": inner, "hidden": hidden}.get(change, ask))
     graph.add_node(draft := named("finished", "draft"), lambda state: {named("channel", "cents"): 5})
+    if change == "class":
+        graph.add_node("keep", lambda state: {"kept": Kept(5)}).add_edge(START, "keep")
     graph.add_node(sent := named("send", "sent"), passing("sent"))
     graph.add_node(last := named("deferred", "pay"), passing("paid"), defer=True)
     graph.add_edge(START, draft).add_edge(draft, review).add_edge(draft, last)

@@ -7,6 +7,7 @@ import tempfile
 from pathlib import Path
 from unittest.mock import patch
 
+import agents_values
 import mobula
 from graph_support import load
 from mobula._runtime.driver import current, find_binary
@@ -22,6 +23,7 @@ CHANGES = {
     "subgraph": "the node 'review/ask'",
     "hidden": "the node 'review/ask'",
     "channel": "the channel 'cents'",
+    "class": "a value in the state of its graph cannot be read",
     "join": "the same edges into the node 'review'",
 }
 
@@ -58,6 +60,9 @@ class WithJournal(TestCase):
         self.assertRaisesRegex(mobula.WorkflowStuck, f"(?s)in doubt.*{text}", run.result, PATIENCE_S)
         self.assertEqual([it for it in app.notes(run.folder) if "pa" in it], ["pay"])
 
+    def keys_of(self, run):
+        return [it.removeprefix("key:") for it in app.notes(run.folder) if it.startswith("key:")]
+
     def flows(self, *arguments):
         command = [find_binary(), "flows", f"--journal={self.journal}", *arguments]
         return subprocess.run(command, capture_output=True, text=True, check=False)
@@ -89,11 +94,15 @@ class WithJournal(TestCase):
         self.assert_in_doubt(done, "TimeoutError: no receipt")
         self.flows("settle", done.id, "--done", '"seven"')
         await_reason(done, "Receipt")
+        self.assertIn(f"look for the key {self.keys_of(done)[0]},", done.status().reason)
         self.settle(done, "--done", '{"cents": 7}')
         self.assert_ends(done, [7], 1)
         self.assert_in_doubt(again, "TimeoutError")
+        (key,) = self.keys_of(again)
+        self.assertIn(f"look for the key {key},", again.status().reason)
         self.settle(again, "--again")
         self.assert_ends(again, [5], 2)
+        self.assertEqual(self.keys_of(again), [key, key])
         self.assert_in_doubt(tool, "TimeoutError")
         self.settle(tool, "--done", '"wired"')
         self.assert_ends(tool, ["wired"], 1)
@@ -121,7 +130,7 @@ class WithJournal(TestCase):
         hold.touch()
         self.addCleanup(hold.unlink)
         run = app.effect.start("cancelled", ("retried", str(hold.parent), {}))
-        eventually(lambda: app.notes(hold.parent))
+        eventually(lambda: "pay" in app.notes(hold.parent))
         run.cancel()
         self.assertRaises(mobula.WorkflowCancelled, run.result, PATIENCE_S)
         self.assertIn("cancelled during a call of 'pay'", self.flows("show", run.id).stdout)
@@ -130,6 +139,20 @@ class WithJournal(TestCase):
         self.assertRaisesRegex(TypeError, "takes a function", app.once, app.EFFECTS["edge"].compile())
         self.assertRaisesRegex(TypeError, "takes a function", app.once, lambda: (yield))
         self.assertRaisesRegex(mobula.WorkflowFailed, "cannot protect", self.start("another thread").result)
+
+    def test_that_refusal_does_not_say_that_the_call_around_it_has_had_no_effect(self):
+        self.assert_in_doubt(self.start("stray"), "cannot protect")
+
+    def test_a_value_is_whole_or_reported_on_each_way_through_a_graph(self):
+        run = app.samples.start("samples")
+        from_once, sent, in_state = run.result(PATIENCE_S)
+        for seen in from_once, sent, in_state:
+            agents_values.check(self, seen, run.info().warnings)
+
+    def test_an_untracked_counter_lasts_as_long_as_outside_a_workflow(self):
+        counting, secret = app.counters.start("counting", False), app.counters.start("secret", True)
+        self.assertEqual(counting.result(PATIENCE_S), [0, 1] * 4)
+        self.assertRaisesRegex(mobula.WorkflowFailed, "'count' is untracked", secret.result, PATIENCE_S)
 
     def test_a_change_of_the_context_is_reported(self):
         run = self.start("context", context={"cart": []})
@@ -195,7 +218,7 @@ class Releases(TestCase):
         os.kill(current().node.pid, signal.SIGKILL)
 
         self.deploy("2")
-        self.assert_check_finds(CHANGES.keys() - {"hidden"})
+        self.assert_check_finds(CHANGES.keys() - {"hidden", "class"})
         for run in [*runs.values(), first]:
             run.signal("resume", "yes")
         for change, text in CHANGES.items():

@@ -3,14 +3,18 @@
 import subprocess
 import sys
 from pathlib import Path
+from unittest import mock
 
 import agents_cases
+import mobula
 import skips
 from agents_cases import PARALLEL
-from agents_comparison import LONG, SETTLED, Trial, asking, paying
+from agents_comparison import LONG, PAID, SETTLED, Trial, asking, paying
 from agents_model import notes
 
-from support import PATIENCE_S, TestCase
+from support import PATIENCE_S, TestCase, eventually
+
+OUTPUT = "with_output_that_pays"
 
 
 def setUpModule():
@@ -47,6 +51,35 @@ class Crashes(agents_cases.Crashes, agents_cases.WithoutFramework, Case):
         script = [[["consult", {"input": '["hi"]'}]], "{}"]
         self.crash_test(script, lambda run: self.assertEqual(run.result, "3"), "with_usage", None)
 
+    def result_after_a_replay(self, script, case):
+        """The first execution of a crash test has no crash, but leaves memory while it waits."""
+
+        def check(run):
+            raise agents_cases.Enough(run.result)
+
+        test = mobula.CrashTest(self.app.support, self.job(script, case)).signal(86_400, "approved")
+        with self.assertRaises(agents_cases.Enough) as end:
+            test.run(check)
+        return end.exception.args[0]
+
+    def test_a_replay_calls_no_output_function(self):
+        result = self.result_after_a_replay([], "with_outputs")
+        self.assertEqual(result, "[Receipt(cents=5), ('A', 'B'), {'CLOSE'}] 5")
+        self.assertEqual(
+            [it for it in notes(self.folder) if "model" not in it], ["refund", "a", "b", "close"]
+        )
+
+    def test_an_output_function_that_cannot_be_a_step_still_works_and_is_reported(self):
+        with mock.patch.object(mobula.Flow, "_warn") as warn:
+            self.assertEqual(self.result_after_a_replay(["tea"], "with_outputs_that_repeat"), "TEA Tea tea 1")
+        self.assertEqual(
+            [it.args[0].split("'")[1] for it in warn.call_args_list], ["with_flow", "unstorable"] * 2
+        )
+
+    def test_the_options_of_an_output_function_are_checked(self):
+        self.assertRaisesRegex(TypeError, "'onse'", self.app.output_options, onse=True)
+        self.assertRaisesRegex(TypeError, "'once'", self.app.output_options, step=False, once=True)
+
 
 class OnNode(agents_cases.OnNode, Case):
     trials = (
@@ -58,7 +91,20 @@ class OnNode(agents_cases.OnNode, Case):
         Trial("a streamed run is cut", [{"say": LONG, "first": ["cut"]}], "streamed", better=LONG),
         Trial("a dynamic toolset", [[["ship", {"name": "error"}]], "done"], "with_dynamic_mcp"),
         Trial("a dynamic toolset fails", paying("ship", name="invalid"), "with_dynamic_mcp", **SETTLED),
+        *(
+            Trial(f"once and an output that must {it}", paying("final_result", then=it), OUTPUT, **PAID)
+            for it in ("raise", "garble")
+        ),
     )
+
+    def test_workflows_that_share_a_limiter_take_turns_and_others_do_not(self):
+        self.hold("model-0")
+        runs = [self.start(PARALLEL, it) for it in ("with_limiter", "with_own_limit", "with_own_limit")]
+        eventually(lambda: len(notes(self.folder)) == 3)
+        runs.append(self.start(PARALLEL, "with_limiter"))
+        eventually(lambda: "limiter clerks" in runs[-1].status().reason)
+        self.release("model-0")
+        self.assertEqual([it.result(PATIENCE_S) for it in runs], ["Found SLOW FAST"] * 4)
 
     def test_the_timeout_of_a_hook_does_not_hide_that_a_tool_with_once_has_run(self):
         self.hold("bank")

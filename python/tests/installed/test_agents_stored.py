@@ -1,17 +1,22 @@
-"""Agents and graphs that release 0.4.0 has begun go on from what it has stored."""
+"""Agents and graphs go on from what earlier code has stored."""
 
+import json
 import os
 import shutil
+from base64 import b64decode
 from pathlib import Path
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import mobula
+import skips
 from agents_model import Model
 from graph_support import load
+from mobula._durable.values import unpacked
 
 from support import PATIENCE_S, TestCase
 
 FIXTURE = Path(__file__).parents[1] / "fixtures/release-0.4.0/agents.sqlite"
+VALUES = FIXTURE.parents[1] / "agent-values-1.json"
 CART = "Cart(items=['tea of 0.4.0'], total=Decimal('1.50'))"
 
 
@@ -40,3 +45,58 @@ class Stored(TestCase):
         log = ["first paid by 0.4.0", "yes"]
         self.assertEqual(first.result(PATIENCE_S), log)
         self.assertEqual(second.result(PATIENCE_S), [*log, f"second paid by {mobula.__version__}", "no"])
+
+
+class Values(TestCase):
+    def setUp(self):
+        skips.require("langgraph.graph")
+        from agents_values import Customer
+
+        def look_up() -> Customer: ...
+
+        self.function, self.stored = look_up, json.loads(VALUES.read_text())
+        self.flow = Mock(**{"_get_stuck.side_effect": mobula.WorkflowStuck})
+
+    def result_of(self, stored):
+        from mobula.agents._values import whole_of
+
+        return whole_of(self.flow, "look_up", stored, stored["output"], self.function)
+
+    def codec(self, **options):
+        from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
+        from mobula.agents._graph_values import GraphValues
+
+        return GraphValues(JsonPlusSerializer(**options))
+
+    def test_the_first_version_of_forms_is_read(self):
+        from mobula.agents._graph_records import Record
+
+        for it in self.stored["results"]:
+            self.assertEqual(repr(self.result_of(it["stored"])), it["repr"])
+        for it in self.stored["states"]:
+            self.assertEqual(repr(self.codec().decode((it["type"], b64decode(it["data"])))), it["repr"])
+        record = Record(*unpacked(b64decode(self.stored["record"])))
+        self.assertEqual((record.sent_key, self.codec().decode(record.outcome).artifact.limit), ("run-2", 5))
+        self.flow._warn.assert_not_called()
+
+    def test_a_result_whose_class_is_gone_stops_the_run_unless_its_module_is_not_imported(self):
+        (stored,) = [it["stored"] for it in self.stored["results"] if it["repr"].startswith("Envelope")]
+        with patch("agents_values.Envelope", None):
+            self.assertRaises(mobula.WorkflowStuck, self.result_of, stored)
+        with patch("mobula.agents._values.sys", Mock(modules={})):
+            self.assertEqual(self.result_of(stored), stored["output"])
+        self.assertIn("agents_values of its class is not imported", self.flow._warn.call_args.args[0])
+
+    def test_a_record_that_is_stored_by_its_fields_loses_no_attribute_silently(self):
+        from agents_values import Envelope
+
+        (value := Envelope((1, 2))).note = "paid"
+        self.assertRaisesRegex(mobula.SerializationError, "Envelope", self.codec().form_of, value)
+
+    def test_a_strict_serializer_gets_no_class_that_it_does_not_allow(self):
+        (it,) = [it for it in self.stored["states"] if it["repr"].startswith("Customer")]
+        typed = it["type"], b64decode(it["data"])
+        strict = self.codec(allowed_msgpack_modules=None)
+        self.assertRaisesRegex(mobula.SerializationError, "does not allow", strict.decode, typed)
+        allowing = self.codec(allowed_msgpack_modules=[("agents_values", "Customer")])
+        self.assertEqual(repr(allowing.decode(typed)), it["repr"])
