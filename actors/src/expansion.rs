@@ -91,6 +91,29 @@ impl<T: Wire> Storable for T {}
 
 pub fn assert_storable<T: Storable>() {}
 
+/// The arguments of an actor that starts from a value of its own type. Unlike `Args = A`, this bound has an error of
+/// its own.
+#[diagnostic::on_unimplemented(
+    message = "`{A}` is made by its `fn new`, so it cannot start from a value",
+    label = "pass `{A}::spec(..)` with the arguments of `new`"
+)]
+pub trait FirstState<A> {
+    fn of(actor: A) -> Self;
+}
+
+#[diagnostic::do_not_recommend]
+impl<A> FirstState<A> for A {
+    fn of(actor: A) -> Self {
+        actor
+    }
+}
+
+/// Returns the future or the stream of a method. If it borrows, the error then says that `self` escapes.
+#[inline(always)]
+pub fn assert_owned<F: 'static>(work: F) -> F {
+    work
+}
+
 /// Returns the future of a method. If it is not `Send`, the error is then at that method.
 #[inline(always)]
 pub fn assert_send<F: Future + Send>(future: F) -> F {

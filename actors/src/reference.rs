@@ -28,7 +28,7 @@ use crate::messages::reply::{CallState, Reply};
 use crate::messages::send::SendMessage;
 use crate::monitor::{Monitor, OnDown};
 use crate::reference::exported::ExportedCell;
-use crate::wire::{Mode, NotPushed, Outgoing, Protocol, encode_message, push_message};
+use crate::wire::{Mode, NotPushed, Outgoing, Protocol, encode_message, is_built_in, push_message};
 
 /// The address of an actor that takes messages of type `M`. It is cheap to clone, and has the same
 /// type wherever the actor runs.
@@ -66,6 +66,8 @@ pub(crate) struct RemoteActor<M> {
     absent_at: AtomicU64,
     /// The receiver of the last message needed names.
     needs_names: AtomicBool,
+    /// No `send` has succeeded yet, so the address may be of any age.
+    is_untried: AtomicBool,
     pub(crate) encode: fn(&Arc<dyn Carrier>, &M, Mode) -> Result<Outgoing, Why>,
     push: Push<M>,
 }
@@ -343,6 +345,8 @@ impl<M: Protocol> ActorRef<M> {
             engine,
             absent_at: AtomicU64::new(u64::MAX),
             needs_names: AtomicBool::new(false),
+            // The parts of Mobula expect to lose a message.
+            is_untried: AtomicBool::new(!is_built_in(M::NAME)),
             encode: encode_message::<M>,
             push: push_message::<M>,
         })))
@@ -369,6 +373,15 @@ impl<M: Send + 'static> RemoteActor<M> {
     /// Saves the first look into the export table, for an id that is never in there.
     fn note_absence(&self) {
         self.absent_at.store(self.engine.exports_changes(), Ordering::Relaxed);
+    }
+
+    /// Whether a `send` must go through [`Carrier::send`], which can check the address first.
+    pub(crate) fn is_untried(&self) -> bool {
+        self.is_untried.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn trust_address(&self) {
+        self.is_untried.store(false, Ordering::Relaxed);
     }
 
     fn local_cell(&self) -> Option<Arc<Cell<M>>> {

@@ -125,6 +125,10 @@ pub trait Watch: Send + Sync + 'static {
     #[doc(hidden)]
     fn has_no_state(&self) {}
 
+    /// Called when the child cannot handle the reminder that it has just got.
+    #[doc(hidden)]
+    fn reminder_is_put_off(&self) {}
+
     /// Returns the watch itself, if it offers more to its child.
     #[doc(hidden)]
     fn as_any(&self) -> Option<&dyn Any> {

@@ -10,6 +10,7 @@ use crate::cell::Cell;
 use crate::demand::{Demand, Near, Place, PlaceStrategy};
 use crate::engine::Engine;
 use crate::error::Why;
+use crate::expansion::FirstState;
 use crate::reference::ActorRef;
 use crate::settings::{OnPartition, OnRestart, Restart, Run, Settings, Shutdown};
 use crate::spawner::Arrivals;
@@ -311,9 +312,9 @@ impl<A: Actor, R> Spec<A, R> {
 }
 
 /// Describes an actor whose argument is its first state, as is the case for `#[mobula::actor]` without `new`.
-impl<A: Actor<Args = A>> From<A> for Spec<A> {
+impl<A: Actor<Args: FirstState<A>>> From<A> for Spec<A> {
     fn from(actor: A) -> Self {
-        A::spec(actor)
+        A::spec(FirstState::of(actor))
     }
 }
 

@@ -1,6 +1,6 @@
 """The names for tasks and actors, which `mobula` imports at their first use."""
 
-from ._actors.actors import ActorClass, ActorHandle, list_keys
+from ._actors.actors import ActorClass, ActorHandle, list_keys, state_of
 from ._actors.groups import Group, each
 from ._actors.keyed import KeyedHandle
 from ._actors.monitors import Down, monitor
@@ -91,6 +91,7 @@ __all__ = [
     "reservations",
     "reserve",
     "shutdown",
+    "state_of",
     "status",
     "stored",
     "supervise",

@@ -256,15 +256,19 @@ impl ChildEntry {
 
     /// Like [`stop`](Self::stop), but the run ends like one that moves: it takes a last checkpoint, and
     /// another root can adopt its mailbox. The stop keeps it from waiting for its pipes.
-    ///
-    /// A start that is under way gets time to finish first, since cancelling it would drop the mailbox.
     pub(crate) fn suspend(&mut self, resources: &Resources<'_>) {
-        if self.is_starting() && self.starting().waits.is_none() {
-            return self.arm(SHUTDOWN_DEFAULT, ChildReport::StillStarting, resources);
-        }
         let continues = !self.is_starting() && !self.is_temporary() && !self.profile.is_supervisor;
         if let Some(handle) = self.handle.as_ref().filter(|_| continues) {
             handle.stop(Exit::Drained);
+        }
+        self.stop_once_started(resources);
+    }
+
+    /// Like [`stop`](Self::stop), but a start that is under way gets time to finish first, since cancelling it would
+    /// drop the mailbox.
+    pub(crate) fn stop_once_started(&mut self, resources: &Resources<'_>) {
+        if self.is_starting() && self.starting().waits.is_none() {
+            return self.arm(SHUTDOWN_DEFAULT, ChildReport::StillStarting, resources);
         }
         self.stop(resources);
     }

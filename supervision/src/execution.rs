@@ -41,6 +41,9 @@ impl Supervisor {
                     match self.args.directory.time_to_drain(&self.args.path) {
                         Some(time) => entry.drain(time, &resources),
                         None if self.plan.is_pausing() => entry.suspend(&resources),
+                        None if self.plan.goes_on_after_failures() => {
+                            entry.stop_once_started(&resources)
+                        }
                         None => entry.stop(&resources),
                     }
                 }

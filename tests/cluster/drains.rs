@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use futures::FutureExt;
-use mobula::node::Drained;
+use mobula::node::{Drained, extension};
 use mobula::prelude::*;
 use mobula::supervision::ChildState;
 
 use crate::puppet::{Gate, GateMsg, Make, Msg, Puppet, notes, shut_in};
-use crate::support::{AT_ONCE, PATIENCE, children_when, cluster};
+use crate::support::{AT_ONCE, PATIENCE, all_see, children_when, cluster, member, members};
 
 const STEP: u64 = 1_000;
 
@@ -180,4 +180,31 @@ async fn calls_that_wait_for_an_actor_that_cannot_go_on_are_answered() {
         let late = [CallError::Unknown(Lost::Deadline), CallError::Rejected(Why::Expired)];
         assert!(answer.as_ref().err().is_none_or(|why| !late.contains(why)), "{answer:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sends_through_a_reference_from_before_a_move_arrive() {
+    let (keys, list) = members(4);
+    let mut nodes = vec![member(keys[0].clone(), &list, None).start().await.unwrap()];
+    for key in &keys[1..3] {
+        let host = member(key.clone(), &list, Some(&nodes[0])).host::<Puppet>();
+        nodes.push(host.start().await.unwrap());
+    }
+    let both = |all: &[Member]| all.iter().filter(|member| !member.kinds.is_empty()).count() == 2;
+    for node in &nodes {
+        assert!(node.until(PATIENCE, both).await);
+    }
+    let spec = Supervisor::spec(Strategy::OneForOne).child("child", movable());
+    let tree = nodes[0].supervise(spec).await.unwrap();
+    let child: ActorRef<Msg> = tree.child("child").unwrap();
+    let old_address = child.address(&extension::carrier(&nodes[0]).unwrap()).unwrap();
+    assert_eq!(place(&tree, &nodes).await.0.drain(PATIENCE).await.moved, 1);
+
+    // Nobody has told this node of the move.
+    nodes.push(member(keys[3].clone(), &list, Some(&nodes[0])).start().await.unwrap());
+    all_see(&nodes, 4).await;
+    let carrier = extension::carrier(&nodes[3]).unwrap();
+    let outdated = ActorRef::at(&carrier.engine(), carrier.clone(), old_address);
+    note_all(&outdated, 0..3).await;
+    assert_eq!(notes(&outdated).await, [0, 1, 2]);
 }

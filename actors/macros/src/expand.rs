@@ -23,10 +23,16 @@ use syn::spanned::Spanned;
 use crate::parse::{Actor, Answer, Function, Method, Parameter};
 
 pub(crate) fn all(actor: &Actor) -> TokenStream {
-    [messages::expand, reference::expand, lifecycle::expand, routes::expand]
+    [only_block, messages::expand, reference::expand, lifecycle::expand, routes::expand]
         .map(|part| part(actor))
         .into_iter()
         .collect()
+}
+
+/// A macro cannot see a second block of the same actor. Of the names that then clash, this one is reported first.
+fn only_block(actor: &Actor) -> TokenStream {
+    let name = format_ident!("only_one_block_of_{}_can_have_this_attribute", actor.name);
+    quote!(#[allow(non_snake_case)] mod #name {})
 }
 
 impl Actor {

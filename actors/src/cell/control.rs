@@ -20,7 +20,7 @@ use crate::runtime::departure::Departure;
 pub struct Activity {
     /// A number that changes with each message that it handles, except those of its timers.
     pub messages: u64,
-    /// Whether one of its pipes is running.
+    /// Whether one of its pipes is running, or its own messages hold up its move.
     pub has_pipes: bool,
 }
 

@@ -17,7 +17,7 @@ use crate::messages::reply::Reply;
 use crate::runtime::alarm::wake_by;
 use crate::runtime::clock::{LAG_MAX, Moment};
 use crate::spawner::Notice;
-use crate::wire::{Place, Slot, sampler_of_state, stored};
+use crate::wire::{Analysis, Place, Slot, sampler_of_state, stored};
 
 /// The number of messages between two checkpoints.
 pub const CHECKPOINT_MESSAGES: u32 = 1_000;
@@ -146,6 +146,8 @@ impl<A: Actor> Context<A> {
 pub(crate) struct Checkpointing {
     messages: u32,
     pub(crate) wanted: bool,
+    /// The current message is a reminder, which the next checkpoint uses up.
+    pub(crate) follows_reminder: bool,
     /// The current message does not count towards the next checkpoint.
     pub(crate) skipped: bool,
     /// Whether a supervisor stores the checkpoints.
@@ -157,7 +159,14 @@ pub(crate) struct Checkpointing {
 
 impl Checkpointing {
     pub(crate) fn new(kept: bool) -> Self {
-        Self { messages: 0, wanted: false, skipped: false, kept, due_ms: 0 }
+        Self {
+            messages: 0,
+            wanted: false,
+            follows_reminder: false,
+            skipped: false,
+            kept,
+            due_ms: 0,
+        }
     }
 
     /// Counts additional messages besides the current one.
@@ -229,9 +238,11 @@ pub(crate) fn present_state<A: Actor>(
 fn try_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>, is_last: bool) -> bool {
     ctx.checkpoint.wanted = false;
     ctx.checkpoint.messages = 0;
+    ctx.checkpoint.follows_reminder = false;
     let Some(supervision) = ctx.cell.supervision() else { return true };
     let max = if is_last { supervision.watch.checkpoint_bytes_max() } else { CHECKPOINT_BYTES_MAX };
-    let state = state_of(ctx.engine(), &|| actor.checkpoint(), max);
+    let state = state_of(ctx.engine(), &|| actor.checkpoint(), max)
+        .and_then(|state| readable(ctx.engine(), Analysis::of_state::<A>, state));
     if matches!(state, Err(CheckpointError::NoState)) {
         supervision.watch.has_no_state();
     }
@@ -265,6 +276,22 @@ fn try_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>, is_last: bool) -> b
         }),
     });
     true
+}
+
+/// Refuses a state that the next run could not read, while the previous checkpoint is still there.
+fn readable(
+    engine: &Engine,
+    analysis: fn(&Engine) -> Option<Arc<Analysis>>,
+    state: Bytes,
+) -> Result<Bytes, CheckpointError> {
+    let unreadable =
+        stored::names(&state).and_then(|named| analysis(engine)?.why_unreadable(engine, named));
+    match unreadable {
+        Some(why) => {
+            Err(CheckpointError::Failed(Fault::new(format!("it could not be read again: {why}"))))
+        }
+        None => Ok(state),
+    }
 }
 
 fn report_not_stored(actor: ActorId, kind: &str, error: &CheckpointError) {

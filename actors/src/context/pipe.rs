@@ -149,7 +149,12 @@ impl ColdState {
 
     pub(crate) fn activity(cold: Option<&Self>, cell: &CellState) -> Activity {
         let (ticks, pipes) = cold.map_or((0, 0), |cold| (cold.ticks, cold.running_pipes()));
-        Activity { messages: cell.handled().wrapping_sub(ticks), has_pipes: pipes > 0 }
+        let is_held_up =
+            cold.and_then(|cold| cold.departing.as_ref()).is_some_and(|it| it.is_held_up);
+        Activity {
+            messages: cell.handled().wrapping_sub(ticks),
+            has_pipes: pipes > 0 || is_held_up,
+        }
     }
 
     pub(crate) fn running_pipes(&self) -> usize {

@@ -23,7 +23,8 @@ impl<A: Actor> Context<A> {
     /// [`take_stashed`](Self::take_stashed) returns it. A call keeps its deadline meanwhile.
     ///
     /// Stashed messages wait for the next run if the actor is restarted or moves. The stash holds as many as the
-    /// mailbox; a further one is a dead letter, and its caller gets `Rejected(Full)`.
+    /// mailbox; a further one is a dead letter, and its caller gets `Rejected(Full)`. The reminder of a keyed actor
+    /// is not stashed, but comes again after a second.
     ///
     /// # Examples
     /// ```
@@ -60,6 +61,12 @@ impl<A: Actor> Context<A> {
     /// # }
     /// ```
     pub fn stash(&mut self, message: A::Msg) {
+        // A stash would not survive the loss of this node, as a reminder has to.
+        if std::mem::take(&mut self.checkpoint.follows_reminder)
+            && let Some(supervision) = self.cell.supervision()
+        {
+            return supervision.watch.reminder_is_put_off();
+        }
         let envelope = Envelope::new(message, self.deadline_ms);
         let capacity = self.cell.capacity();
         if self.cold().stash.messages().len() >= capacity {

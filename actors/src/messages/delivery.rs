@@ -180,9 +180,17 @@ impl<M: Send + 'static> RemoteSend<M> {
                     Err(remote) => remote,
                 };
                 let encode = |mode| (remote.encode)(&remote.carrier, &self.message, mode);
-                self.attempt.begin(&remote.carrier, &remote.address, &encode)?;
+                self.attempt.begin(
+                    &remote.carrier,
+                    &remote.address,
+                    remote.is_untried(),
+                    &encode,
+                )?;
             }
             if let Some(result) = ready!(self.attempt.poll(cx)) {
+                if let (Ok(()), Route::Remote(remote)) = (&result, &self.target.0) {
+                    remote.trust_address();
+                }
                 return Poll::Ready(result.map(|()| None));
             }
         }
@@ -198,25 +206,30 @@ impl Attempt {
         (self.expiry == Expiry::AtDeadline).then_some(self.deadline)
     }
 
-    /// Pushes the message, or begins its transfer if it has to wait.
+    /// Pushes the message, or begins its transfer if it has to wait. A `send` to an address that `is_untried` always
+    /// does, since nobody would hear of its refusal.
     fn begin(
         &mut self,
         carrier: &Arc<dyn Carrier>,
         to: &Address,
+        is_untried: bool,
         encode: &dyn Fn(Mode) -> Result<Outgoing, Why>,
     ) -> Result<(), Why> {
         let encode = || encode(Mode::with_names(self.needs_names));
         let mut outgoing = self.encoded.take().map_or_else(encode, Ok)?;
-        match carrier.push(to, &mut outgoing, self.expires()) {
-            Ok(()) => {}
-            Err(why @ (Why::TooLarge { .. } | Why::Incompatible(_))) if !outgoing.lacks_names() => {
-                return Err(why);
-            }
-            Err(_) => {
-                let is_call = self.expires().is_some();
-                self.transfer = Some(carrier.clone().send(*to, outgoing, self.deadline, is_call));
+        let is_call = self.expires().is_some();
+        if is_call || !is_untried {
+            match carrier.push(to, &mut outgoing, self.expires()) {
+                Ok(()) => return Ok(()),
+                Err(why @ (Why::TooLarge { .. } | Why::Incompatible(_)))
+                    if !outgoing.lacks_names() =>
+                {
+                    return Err(why);
+                }
+                Err(_) => {}
             }
         }
+        self.transfer = Some(carrier.clone().send(*to, outgoing, self.deadline, is_call));
         Ok(())
     }
 

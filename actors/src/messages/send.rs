@@ -81,6 +81,7 @@ impl<M: Send + 'static> SendMessage<M> {
         };
         let refused = match target.locate() {
             Ok(cell) => cell.cast(message).err().map(|refused| (refused.message, None)),
+            Err(remote) if remote.is_untried() => Some((message, None)),
             Err(remote) => {
                 remote.push(&message, None).err().map(|refusal| (message, refusal.encoded))
             }

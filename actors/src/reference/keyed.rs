@@ -39,6 +39,7 @@ impl<M: Protocol> ActorRef<M> {
         let target = Self::at(engine, carrier, address);
         if let Route::Remote(remote) = &target.0 {
             remote.note_absence();
+            remote.trust_address();
         }
         Self(Route::Routed(Arc::new(Box::new(KeyRouter { key, target, engine: engine.clone() }))))
     }

@@ -8,7 +8,7 @@
 //! - **DP-3** A run that is drained handles the messages that waited when it was asked, and its pipes. Its
 //!   supervisor gets a checkpoint with their changes.
 //! - **DP-4** A run that moves first handles the waiting messages up to the last that cannot leave its node,
-//!   unless it has no more time.
+//!   also those that it sends itself meanwhile, unless it has no more time.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -51,6 +51,8 @@ pub(crate) struct Departing {
     pause_ends_ms: Option<u32>,
     /// The number of pauses that were too short.
     pauses: u32,
+    /// It keeps getting messages that cannot leave its node, so it may stay as long as one with pipes.
+    pub(crate) is_held_up: bool,
 }
 
 /// Results that were delivered before the departure began are somewhere in the mailbox. It is searched at
@@ -97,7 +99,15 @@ impl Departing {
         let owed = if how.is_move() { 0 } else { waiting };
         let must_search = how.is_patient() || pipes.may_have_results();
         let search = if must_search { Search::First } else { Search::Done };
-        Self { how, owed, results: Mutex::default(), search, pause_ends_ms: None, pauses: 0 }
+        Self {
+            how,
+            owed,
+            results: Mutex::default(),
+            search,
+            pause_ends_ms: None,
+            pauses: 0,
+            is_held_up: false,
+        }
     }
 
     /// Makes a move more urgent.
@@ -193,7 +203,10 @@ impl Departing {
                 self.owed = cell.held_count();
             }
         }
-        self.search = next;
+        // The messages that it still has to handle may cause further ones.
+        let is_held_up = next == Search::Done && self.owed > 0 && self.how.is_patient();
+        self.is_held_up |= is_held_up;
+        self.search = if is_held_up { Search::Last } else { next };
         Step::Again
     }
 }

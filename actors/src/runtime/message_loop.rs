@@ -227,6 +227,7 @@ fn handle_signal<A: Actor>(ctx: &mut Context<A>, signal: Signal) -> Option<A::Ms
         Signal::Reminder(make) => {
             make(&mut message);
             ctx.checkpoint.wanted |= message.is_some();
+            ctx.checkpoint.follows_reminder = message.is_some();
         }
         Signal::Depart(how) => {
             let waiting = ctx.cell.backlog();

@@ -9,7 +9,7 @@ use tracing::debug;
 use crate::actor::Actor;
 use crate::carrier::BoxFuture;
 use crate::cell::{Cell, CellState, StartSender};
-use crate::context::checkpoint::take_checkpoint;
+use crate::context::checkpoint::{checkpoint_if_changed, take_checkpoint};
 use crate::context::{ColdState, Context, Given};
 use crate::exit::{Exit, Fault};
 use crate::id::Epoch;
@@ -106,9 +106,11 @@ pub(super) async fn stop_run<A: Actor>(running: &mut Running<A>, exit: Box<Exit>
         return exit;
     }
     let has_departed = running.ctx.cold_ref().is_some_and(ColdState::is_moving);
-    if let (Exit::Drained, Some(actor), false) = (&*exit, &running.actor, has_departed) {
-        // The next run, on another node, starts from this state.
-        take_checkpoint(actor, &mut running.ctx);
+    // The next run starts from this state, on another node or after a restart with its siblings.
+    match (&*exit, &running.actor) {
+        (Exit::Drained, Some(actor)) if !has_departed => take_checkpoint(actor, &mut running.ctx),
+        (Exit::Shutdown, Some(actor)) => checkpoint_if_changed(actor, &mut running.ctx),
+        _ => {}
     }
     if running.ctx.cell.is_killed() {
         return running.ctx.cell.kill_exit();

@@ -88,6 +88,12 @@ impl Analysis {
         self.with_extremes(engine, self.sampler, &self.samples)
     }
 
+    /// Whether [`values`](Self::values) shows all that the type can hold.
+    #[must_use]
+    pub fn is_fully_sampled(&self) -> bool {
+        self.shape.is_complete()
+    }
+
     /// Returns the same for the answers, each with the name of its reply.
     #[must_use]
     pub fn answers(&self, engine: &Engine) -> Vec<(String, Vec<u8>)> {
@@ -127,6 +133,18 @@ impl Analysis {
     /// Returns why the value is refused.
     pub fn try_reading(&self, engine: &Engine, named: &[u8]) -> Result<Vec<String>, String> {
         self.try_as(engine, self.sampler, named)
+    }
+
+    /// Returns why this type would refuse a state that it has written itself. One with a fingerprint reads all
+    /// of its values, so that costs nothing.
+    pub(crate) fn why_unreadable(&self, engine: &Engine, named: &[u8]) -> Option<String> {
+        if self.fingerprint.is_some() {
+            return None;
+        }
+        let shape = || self.shape.clone();
+        let mut trial = Trial::new(engine, self.sampler, &shape);
+        trial.is_stored = true;
+        trial.read(named).err()
     }
 
     fn try_as(

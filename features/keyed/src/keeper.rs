@@ -29,6 +29,8 @@ pub(crate) struct Keeper {
     since: u64,
     pub(crate) control: Mutex<Option<Arc<dyn Control>>>,
     pub(crate) ended: Notify,
+    /// Ends the first start, which has no `control` yet.
+    pub(crate) killed: Notify,
     writes: Arc<Mutex<Writes>>,
     pub(crate) schedule: Mutex<Schedule>,
     /// The run has got a reminder.
@@ -44,6 +46,8 @@ pub(crate) struct Schedule {
     has_started: bool,
     is_awake: bool,
     pub(crate) reminders: Vec<Reminder>,
+    /// The reminder that was delivered last, as it was before. It is boxed, since most keys have none.
+    pub(crate) delivered: Option<Box<Reminder>>,
     /// It differs from that of the latest checkpoint.
     pub(crate) has_changed: bool,
 }
@@ -257,6 +261,10 @@ impl Watch for Keeper {
         }
     }
 
+    fn reminder_is_put_off(&self) {
+        self.put_reminder_off();
+    }
+
     fn as_any(&self) -> Option<&dyn Any> {
         Some(self)
     }
@@ -277,6 +285,7 @@ impl Running {
             since,
             control: Mutex::default(),
             ended: Notify::new(),
+            killed: Notify::new(),
             writes: Arc::new(Mutex::new(Writes {
                 version,
                 latest: None,

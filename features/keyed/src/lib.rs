@@ -32,4 +32,4 @@ pub use deletion::delete;
 pub use listing::list;
 pub use options::KeyedOptions;
 pub use reminders::{KeyedContext, ReminderError};
-pub use service::{Keyed, KeyedBuilder, KeyedNode, KeyedStatus};
+pub use service::{Key, Keyed, KeyedBuilder, KeyedNode, KeyedStatus};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use mobula_actors::{CallError, Control, Exit, Kind};
@@ -39,8 +39,11 @@ pub async fn list<A: Kind<Args = String>>(node: &Node) -> Result<Vec<String>, Ca
 
 impl<A: Kind> KeyedActors for Shards<A> {
     fn kill(&self, key: &str) {
-        if let Some(actor) = self.actor_of(key) {
-            actor.kill(Exit::Killed);
+        let keeper = self.replicas.get(shard_of(key)).running.get(key).and_then(Weak::upgrade);
+        match (self.actor_of(key), keeper) {
+            (Some(actor), _) => actor.kill(Exit::Killed),
+            (None, Some(keeper)) => keeper.killed.notify_waiters(),
+            (None, None) => {}
         }
     }
 

@@ -174,6 +174,15 @@ impl Keeper {
         }
     }
 
+    /// Lets the reminder that has just been delivered come again after a pause.
+    pub(crate) fn put_reminder_off(&self) {
+        let mut schedule = self.schedule.lock();
+        let Some(reminder) = schedule.delivered.take() else { return };
+        schedule.reminders.retain(|other| other.name != reminder.name);
+        schedule.reminders.push(*reminder);
+        self.pause_retries();
+    }
+
     fn set(&self, mut reminder: Reminder, keeps_time: bool) -> Result<(), ReminderError> {
         let mut schedule = self.schedule.lock();
         let is_same = |it: &&Reminder| it.name == reminder.name && it.period == reminder.period;
@@ -213,7 +222,7 @@ impl Keeper {
             }
             None => drop(schedule.reminders.remove(at)),
         }
-        schedule.has_changed = true;
+        (schedule.delivered, schedule.has_changed) = (Some(Box::new(reminder.clone())), true);
         true
     }
 }

@@ -9,8 +9,8 @@
 //! - **KU-2** The messages that an actor has not handled when it ends keep their order, and go
 //!   before those in the inbox.
 //! - **KU-3** An actor that is a member of a group does not depart for being idle.
-//! - **KU-4** A key that only another host or another program can serve keeps its casts. Its callers get
-//!   the reason.
+//! - **KU-4** A key that has a state and cannot be served, or that only another host can serve, keeps its casts.
+//!   Its callers get the reason.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
@@ -25,10 +25,11 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::keeper::{Keeper, Running};
-use crate::limits::{HANDOVER_TIMEOUT, VIEW_INTERVAL};
+use crate::limits::{HANDOVER_TIMEOUT, RETRY_PAUSE, VIEW_INTERVAL};
 use crate::options::KeyedOptions;
 use crate::protocol::now;
-use crate::sharding::{Activate, FED_MESSAGES, Inbox, Shard};
+use crate::service::Key;
+use crate::sharding::{Activate, Inbox, Shard};
 use crate::shards::{HANDOVER_POLL, Replicas, Shards};
 
 /// How many times an actor is probed within its idle timeout.
@@ -66,7 +67,7 @@ enum Urgency {
     Now,
 }
 
-impl<A: Kind<Args = String>> Activate<A::Msg> for Runner<A> {
+impl<A: Kind<Args: Key>> Activate<A::Msg> for Runner<A> {
     fn run<'a>(&'a self, key: &'a str, inbox: &'a Inbox<A::Msg>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let Some(shards) = self.shards.upgrade() else { return sleep(VIEW_INTERVAL).await };
@@ -100,7 +101,7 @@ impl<A: Kind<Args = String>> Activate<A::Msg> for Runner<A> {
     }
 }
 
-impl<A: Kind<Args = String>> Runner<A> {
+impl<A: Kind<Args: Key>> Runner<A> {
     /// Runs the actor, and restarts it for as long as it has work on this node.
     async fn serve(
         &self,
@@ -141,7 +142,8 @@ impl<A: Kind<Args = String>> Runner<A> {
         keeper: &Arc<Keeper>,
         previous: Option<&Arc<dyn Control>>,
     ) -> Result<(Arc<dyn Control>, ActorRef<A::Msg>), SpawnError> {
-        let (seed, settings) = A::spec(keeper.key.clone()).mailbox(2 * FED_MESSAGES).into_seed();
+        let (seed, settings) =
+            A::spec(keeper.key.clone().into()).mailbox(keys::WAITING_MAX).into_seed();
         let mut order = Order::new(&settings);
         order.id = previous.map_or_else(|| self.engine.next_id(), |control| control.id());
         order.epoch = previous.map_or(order.epoch, |control| control.epoch().next());
@@ -149,7 +151,11 @@ impl<A: Kind<Args = String>> Runner<A> {
         order.watch = Some(keeper.clone());
         let previous = previous.map(|control| Arc::new(Local(control.clone())) as _);
         let request = Request { seed, settings, order, previous, avoid: Vec::new() };
-        let control = start_here(&self.engine, &request).await?;
+        let control = tokio::select! {
+            biased;
+            () = keeper.killed.notified() => return Err(SpawnError::Start(Exit::Killed)),
+            started = start_here(&self.engine, &request) => started?,
+        };
         *keeper.control.lock() = Some(control.clone());
         let actor =
             request.seed.refer(&self.engine, &Site { control: Some(&control), cluster: None });
@@ -179,12 +185,14 @@ impl<A: Kind> Shards<A> {
         // With groups left in the inbox, the key would be activated again at once.
         inbox.take_groups();
         let why = Why::Denied(format!("the actor failed to start: {error}").into());
-        let SpawnError::Start(Exit::InitFailed(fault)) = &error else {
-            return inbox.reject_all(&why);
-        };
-        // A rollback or a deletion helps, but not another attempt (KU-4).
-        while fault.is_unreadable_checkpoint() && !self.directory.view().staying.is_empty() {
-            if inbox.is_evicted() || version() != failed_version || inbox.reject_calls(&why) == 0 {
+        let has_state = self.replicas.get(inbox.shard).checkpoint(&inbox.key).is_some();
+        // Another attempt cannot read a checkpoint either, so that waits for a rollback or a deletion (KU-4).
+        let is_unreadable = matches!(&error, SpawnError::Start(Exit::InitFailed(it)) if it.is_unreadable_checkpoint());
+        let retry_at = (!is_unreadable).then(|| Instant::now() + RETRY_PAUSE);
+        while has_state && !self.directory.view().staying.is_empty() {
+            let is_due =
+                retry_at.is_some_and(|at| at <= Instant::now()) || version() != failed_version;
+            if is_due || inbox.is_evicted() || inbox.reject_calls(&why) == 0 {
                 return;
             }
             sleep(VIEW_INTERVAL).await;

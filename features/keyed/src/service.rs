@@ -29,16 +29,16 @@ pub trait KeyedBuilder: Sized {
     /// Runs a share of the keys of the kind `A` on this node. An actor gets its key as its
     /// argument, and sleeps after two minutes without a message.
     #[must_use]
-    fn host_keyed<A: Kind<Args = String>>(self) -> Self {
+    fn host_keyed<A: Kind<Args: Key>>(self) -> Self {
         self.host_keyed_with_idle::<A>(IDLE_DEFAULT)
     }
 
     /// Like [`host_keyed`](Self::host_keyed), but an actor sleeps after `idle` without a message.
     #[must_use]
-    fn host_keyed_with_idle<A: Kind<Args = String>>(self, idle: Duration) -> Self;
+    fn host_keyed_with_idle<A: Kind<Args: Key>>(self, idle: Duration) -> Self;
 
     /// Like [`host_keyed`](Self::host_keyed), with [options](KeyedOptions) such as an expiry.
-    fn host_keyed_with<A: Kind<Args = String>>(self, options: KeyedOptions) -> NodeBuilder
+    fn host_keyed_with<A: Kind<Args: Key>>(self, options: KeyedOptions) -> NodeBuilder
     where
         Self: Into<NodeBuilder>,
     {
@@ -58,11 +58,21 @@ pub trait KeyedNode {
     ///
     /// # Panics
     /// Panics if the node was created by [`Node::local`].
-    fn keyed<A: Kind<Args = String>>(&self, key: impl AsRef<str>) -> ActorRef<A::Msg>;
+    fn keyed<A: Kind<Args: Key>>(&self, key: impl AsRef<str>) -> ActorRef<A::Msg>;
 
     /// Returns this node's share of the kind `A`; `None` if it does not host the kind.
-    fn keyed_status<A: Kind<Args = String>>(&self) -> Option<KeyedStatus>;
+    fn keyed_status<A: Kind<Args: Key>>(&self) -> Option<KeyedStatus>;
 }
+
+/// The argument of a keyed actor, which is always a `String`.
+#[diagnostic::on_unimplemented(
+    message = "a keyed actor gets its key as its only argument, but this one takes `{Self}`",
+    label = "give it a `fn new(key: String) -> Self`"
+)]
+pub trait Key: From<String> + Clone {}
+
+#[diagnostic::do_not_recommend]
+impl Key for String {}
 
 /// One node's share of a kind of keyed actors.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,18 +92,18 @@ pub struct KeyedStatus {
 }
 
 impl KeyedBuilder for NodeBuilder {
-    fn host_keyed_with_idle<A: Kind<Args = String>>(self, idle: Duration) -> Self {
+    fn host_keyed_with_idle<A: Kind<Args: Key>>(self, idle: Duration) -> Self {
         self.host_keyed_with::<A>(KeyedOptions::new().idle(idle))
     }
 }
 
 impl KeyedNode for Node {
     #[track_caller]
-    fn keyed<A: Kind<Args = String>>(&self, key: impl AsRef<str>) -> ActorRef<A::Msg> {
+    fn keyed<A: Kind<Args: Key>>(&self, key: impl AsRef<str>) -> ActorRef<A::Msg> {
         sharding::reference::<A::Msg, A::Msg>(self, &label::<A>(), key.as_ref(), None)
     }
 
-    fn keyed_status<A: Kind<Args = String>>(&self) -> Option<KeyedStatus> {
+    fn keyed_status<A: Kind<Args: Key>>(&self) -> Option<KeyedStatus> {
         Some(self.extension::<Keyed<A>>()?.share())
     }
 }
@@ -153,7 +163,7 @@ impl<A: Kind> Keyed<A> {
     }
 }
 
-impl<A: Kind<Args = String>> Extension for Keyed<A> {
+impl<A: Kind<Args: Key>> Extension for Keyed<A> {
     type Msg = KeyedMsg<A>;
     type Status = KeyedStatus;
 

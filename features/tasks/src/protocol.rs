@@ -124,6 +124,9 @@ pub(crate) struct Change {
     pub(crate) state: Value,
     /// Whether the answer waits until the state is stored.
     pub(crate) is_stored: bool,
+    /// The time without a further call after which the key is deleted.
+    #[serde(skip)]
+    pub(crate) expiry: Option<Duration>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

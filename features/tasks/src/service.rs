@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use mobula_actors::id::NodeId;
 use mobula_actors::observe::Gauge;
-use mobula_actors::{DEADLINE_MAX, Fault, SpawnBoxed, Wire};
+use mobula_actors::{DEADLINE_MAX, Fault, OnPartition, SpawnBoxed, Wire};
 use mobula_environments::{DriverRequest, Python};
-use mobula_keyed::KeyedBuilder;
+use mobula_keyed::{KeyedBuilder, KeyedOptions};
 use mobula_net::{Rights, Verb};
 use mobula_node::extension::TimelineBar;
 use mobula_node::{Extension, Node, NodeBuilder, StatusTable, StatusValue, WeakNode};
@@ -44,6 +44,7 @@ pub struct Tasks {
     kinds: Vec<(&'static str, Executor)>,
     interpreter: Option<PathBuf>,
     is_visitor: bool,
+    keys_on_partition: OnPartition,
     handlers: Handlers,
 }
 
@@ -83,6 +84,12 @@ impl Tasks {
     pub fn python(mut self, interpreter: impl Into<PathBuf>) -> Self {
         self.interpreter = Some(interpreter.into());
         self
+    }
+
+    /// Chooses what the keyed Python actors of this node do while it reaches no majority. By default they go on
+    /// serving. With [`OnPartition::Wait`], their calls are rejected. Give all nodes the same setting.
+    pub fn keys_on_partition(self, keys_on_partition: OnPartition) -> Self {
+        Self { keys_on_partition, ..self }
     }
 
     /// Says that the node comes and goes with one program, so it takes no share of keyed Python actors.
@@ -129,7 +136,8 @@ impl TasksBuilder for NodeBuilder {
             return builder;
         }
         builder = builder.with(python::Reserver::default()).host_reservations();
-        builder.with(Founder::default()).host_keyed_with_idle::<PythonKey>(KEY_IDLE)
+        let keys = KeyedOptions::new().idle(KEY_IDLE).on_partition(tasks.keys_on_partition);
+        builder.with(Founder::default()).host_keyed_with::<PythonKey>(keys)
     }
 }
 

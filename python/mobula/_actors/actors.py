@@ -14,6 +14,7 @@ from .handles import ActorHandle as ActorHandle
 from .handles import ActorMethod as ActorMethod
 from .handles import Description as Description
 from .handles import is_generator as is_generator
+from .handles import request_state
 from .keyed import KeyedHandle, Keys
 from .specs import ActorCode, ActorSpec
 from .supervisors import Rules, start
@@ -117,6 +118,22 @@ def list_keys(cls: ActorClass[Any, Any]) -> list[str]:
     return cls._all_keys().listed()
 
 
+def state_of(actor: ActorHandle | KeyedHandle) -> ObjectRef[Any]:
+    """Asks an actor or a key for a copy of its attributes, or for the result of its `__getstate__`.
+
+        print(mobula.get(mobula.state_of(Cart.keyed("anna"))))      # {'items': ['tea']}
+
+    It waits its turn like any call, and changes nothing. The result is None for a key without a state.
+    Raises `TypeError` for anything but a handle, and `get` raises `SerializationError` if the state cannot
+    be pickled.
+    """
+    if isinstance(actor, KeyedHandle):
+        return actor._mobula_keys.state(actor._mobula_key)
+    if not isinstance(actor, ActorHandle):
+        raise TypeError(f"`state_of` takes the handle of an actor or a key, not {actor!r}")
+    return request_state(actor)
+
+
 class ActorDecorator(Protocol):
     """What `mobula.actor` returns for options without a class."""
 
@@ -141,6 +158,7 @@ def actor(cls: Any = None, /, **options: Any) -> Any:
     - `detached=True`: lets the actor outlive this program.
     - `retries`: further attempts for a call during which the actor has died, by default none.
     - `concurrency`: how many calls run at a time. The default is 1, or 1,000 with `async` methods.
+    - `expire_after`: the seconds after its last successful call at which a key is deleted, by default never.
     """
     if cls is None:
         return partial(actor, **options)

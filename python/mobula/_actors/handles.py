@@ -130,6 +130,14 @@ class ActorHandle:
     __copy__ = __deepcopy__
 
 
+def request_state(actor: ActorHandle) -> ObjectRef[Any]:
+    """Queues a call that returns the state of an actor."""
+    description = actor._mobula_actor
+    options = Options(retries=description.retries, concurrency=description.concurrency)
+    submitter = Submitter(Request.CALL, f"the state of {description.name}", options)
+    return ObjectRef(submitter.submit(actor._mobula_handle, Mode.STATE, None, (), {}), submitter.name)
+
+
 def is_generator(function: Any) -> bool:
     return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
 

@@ -35,8 +35,13 @@ class KeyHost:
     def call(
         self, number: int, key: bytes, saved: bytes, cls: type, target: Any, /, *args: Any, **kwargs: Any
     ) -> Any:
-        """After an exception, the node keeps the previous state, and the instance is discarded."""
-        _, name, constructor_args = target
+        """After an exception, the node keeps the previous state, and the instance is discarded.
+
+        A call without a method only shows the state.
+        """
+        _, name, constructor_args, *expiry_ms = target
+        if name is None:
+            return state.shown(_construct(cls, constructor_args, saved).instance) if saved else None
         constructed = self._take(key, saved, cls) or _construct(cls, constructor_args, saved)
         method = getattr(constructed.instance, name)
         try:
@@ -47,7 +52,8 @@ class KeyHost:
             self.session.writer.send(frame(Request.KEY_STATE, number, argument=1))
             return None
         saved = b"".join(state.save(constructed.instance, constructed.names))
-        self.session.writer.send(frame(Request.KEY_STATE, number, [saved], int(state.is_stored(method))))
+        how_to_keep = (expiry_ms[0] if expiry_ms else 0) << 1 | state.is_stored(method)
+        self.session.writer.send(frame(Request.KEY_STATE, number, [saved], how_to_keep))
         with self.lock:
             self.instances[key] = saved, constructed
             if len(self.instances) > INSTANCES_MAX:

@@ -19,7 +19,7 @@ from .specs import ActorCode
 # Of the name of the class and the key together.
 KEY_BYTES_MAX = 254
 # The other options would say where one process runs, or how it is supervised.
-ALLOWED = {"name", "env", "retries", "checkpoint", "restarts", "period", "concurrency"}
+ALLOWED = {"name", "env", "retries", "checkpoint", "restarts", "period", "concurrency", "expire_after"}
 
 
 class Keys:
@@ -35,6 +35,8 @@ class Keys:
             raise ValueError(f"keyed actors cannot have the option `{refused[0]}`: {why}")
         self.code, self.options = code, Options(retries=options.retries, env=options.env)
         self.name: str = options.name or code.target.__qualname__
+        # A worker of release 0.4.0 takes only calls without it.
+        self.expiry_ms = () if options.expire_after is None else (round(options.expire_after * 1_000),)
         self.takes_key = _accepts(code.signature, "key")
         if not self.takes_key and not _accepts(code.signature):
             raise TypeError(f"the constructor of the keyed actor {code.name} can take only its key")
@@ -46,14 +48,13 @@ class Keys:
             name = f"{self.code.name}.{method}"
             signature = Signature(name, self.code.parameters[method])
             self.methods[method] = Submitter(Request.CALL, name, self.options), signature
-        (submitter, signature), session = self.methods[method], current()
+        submitter, signature = self.methods[method]
         signature.check(args, kwargs)
-        code, digest = self.code.store(session)
-        stored_key = store(session, ([f"{self.name}/{key}".encode()], ()))
-        target = digest, plain_text(method), (key,) if self.takes_key else ()
-        router = self._router(session, submitter)
-        handle = submitter.submit(router, Mode.KEYED, target, args, kwargs, code, stored_key)
-        return ObjectRef(handle, submitter.name)
+        return self._submit(submitter, key, plain_text(method), args, kwargs)
+
+    def state(self, key: str) -> ObjectRef[Any]:
+        submitter = Submitter(Request.CALL, f"the state of {self.code.name}", self.options)
+        return self._submit(submitter, key, None, (), {})
 
     def listed(self) -> list[str]:
         keys: list[str] = features.ask(current(), "keys", {"list": f"{self.name}/"})
@@ -64,6 +65,17 @@ class Keys:
 
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "methods": {}, "router": None}
+
+    def _submit(
+        self, submitter: Submitter, key: str, method: str | None, args: Any, kwargs: dict[str, Any]
+    ) -> ObjectRef[Any]:
+        session = current()
+        code, digest = self.code.store(session)
+        stored_key = store(session, ([f"{self.name}/{key}".encode()], ()))
+        target = digest, method, (key,) if self.takes_key else (), *self.expiry_ms
+        router = self._router(session, submitter)
+        handle = submitter.submit(router, Mode.KEYED, target, args, kwargs, code, stored_key)
+        return ObjectRef(handle, submitter.name)
 
     def _router(self, session: Session, submitter: Submitter) -> Handle:
         router = self.router

@@ -61,6 +61,11 @@ def names(instance: Any) -> list[str]:
     return list(_attributes(instance))
 
 
+def shown(instance: Any) -> Any:
+    """Returns the result of `__getstate__`, or else the attributes."""
+    return instance.__getstate__() if _has_own(type(instance), "__getstate__") else _attributes(instance)
+
+
 def save(instance: Any, constructed: Iterable[str], given: Sequence[Handle] = ()) -> list[Buffer]:
     """Pickles the result of `__getstate__`, or else the attributes.
 

@@ -60,6 +60,7 @@ class Mode:
     """What a worker does with a call."""
 
     FUNCTION, CONSTRUCT, METHOD, OPEN_STREAM, NEXT_ITEM, CLOSE_STREAM, KEYED, FROM_RUST, OFFER = range(9)
+    STATE = 9
 
 
 class CancelMode:

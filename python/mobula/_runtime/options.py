@@ -17,7 +17,7 @@ _PLACEMENT = {"within", "priority", "node", "prefer_node", "spread", "lenient"}
 DEMAND = frozenset({"cpus", "gpus", "memory", "labels", "resources", "name", "env", *_PLACEMENT})
 OF_TASKS = DEMAND | {"retries", "once"}
 OF_ACTORS = DEMAND | {"retries", "restarts", "period", "concurrency", "checkpoint", "detached"}
-OF_ACTORS |= {"weak_name", "waits"}
+OF_ACTORS |= {"expire_after", "weak_name", "waits"}
 
 
 class Within:
@@ -68,6 +68,7 @@ class ActorOptions(_Demand, total=False):
     concurrency: int
     checkpoint: bool
     detached: bool
+    expire_after: float | None
 
 
 class Options(NamedTuple):
@@ -98,6 +99,7 @@ class Options(NamedTuple):
     waits: bool = True
     # As in a concurrent actor of Ray, a call that waits for an argument does not hold up later ones.
     unordered: bool = False
+    expire_after: float | None = None
 
     def updated(self, allowed: frozenset[str], changes: Mapping[str, Any]) -> Options:
         for name, value in changes.items():
@@ -180,9 +182,9 @@ def _check(name: str, value: Any) -> None:
     elif name in ("checkpoint", "detached", "spread", "lenient", "weak_name", "waits"):
         if not isinstance(value, bool):
             raise TypeError(f"`{name}` must be True or False, not {value!r}")
-    elif name == "period":
+    elif name in ("period", "expire_after"):
         if value is not None and not (isinstance(value, (int, float)) and 0.001 <= value <= 1e8):
-            raise ValueError(f"`period` must be None or from 0.001 to 100,000,000 seconds, not {value!r}")
+            raise ValueError(f"`{name}` must be None or from 0.001 to 100,000,000 seconds, not {value!r}")
     elif name in ("retries", "restarts", "concurrency"):
         least = int(name == "concurrency")
         if not isinstance(value, int) or not least <= value <= COUNT_MAX:

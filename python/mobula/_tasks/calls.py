@@ -6,6 +6,7 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Callable
 
+from .._actors import state
 from .._actors.resident import Construction, Resident
 from .._runtime import pickling, sources
 from .._runtime.environment import Setup
@@ -76,6 +77,8 @@ class Calls:
         assert resident is not None
         if mode == Mode.FROM_RUST:
             return target(number, resident)
+        if mode == Mode.STATE:
+            return partial(state.shown, resident.instance)
         if mode == Mode.METHOD:
             method = getattr(resident.instance, target)
         elif mode == Mode.OPEN_STREAM:

@@ -368,6 +368,22 @@ class Keys(WithNode):
         get(listed.keyed("bo").forget.remote())
         eventually(lambda: mobula.list_keys(listed) == ["anna/1"])
 
+    def test_a_key_expires_after_the_time_of_its_last_call(self):
+        brief, lasting = (Cart.options(name="expiring", expire_after=it) for it in (0.05, 3600))
+        get([lasting.keyed(name).add.remote("tea") for name in ("kept", "shortened", "freed")])
+        get(Cart.options(name="expiring").keyed("freed").add.remote("milk"))
+        get(brief.keyed("shortened").add.remote("milk"))
+        eventually(lambda: mobula.list_keys(brief) == ["freed", "kept"])
+        self.assertEqual(get(lasting.keyed("shortened").add.remote("tea")), ("shortened", 1))
+
+    def test_the_state_of_a_key_or_an_actor_is_shown_without_changing_it(self):
+        shown = Cart.options(name="shown")
+        for cart in (shown.keyed("anna"), Cart.remote("anna")):
+            cart.add.remote("tea")
+            self.assertEqual(get(mobula.state_of(cart)), {"customer": "anna", "items": ["tea"]})
+        self.assertIsNone(get(mobula.state_of(shown.keyed("nobody"))))
+        eventually(lambda: mobula.list_keys(shown) == ["anna"])
+
     def test_a_stuck_key_goes_on_when_it_is_killed(self):
         cart = Cart.keyed("stuck")
         get(cart.add.remote("tea"))
@@ -383,6 +399,8 @@ class Keys(WithNode):
         for attempt, error in [
             (lambda: mobula.kill(Cart.keyed("a")), "restart=True"),
             (lambda: mobula.list_keys("Cart"), "takes a class"),
+            (lambda: mobula.state_of(Cart), "takes the handle"),
+            (lambda: Cart.options(expire_after=5).remote("anna"), "only keys"),
             (lambda: Cart.keyed(7), "must be a string"),
             (lambda: Cart.keyed("x" * 251), "up to 250 bytes"),
             (lambda: Cart.options(gpus=1).keyed("a"), "`gpus`"),

@@ -220,6 +220,17 @@ class Surviving(Nodes):
         carts = [items for items, _ in get([Cart.keyed(key).add.remote("milk") for key in keys])]
         self.assertEqual(carts, [[key, "tea", "milk"] for key in keys])
 
+    def test_keys_that_need_a_majority_are_not_served_by_the_last_of_three_nodes(self):
+        for _ in range(3):
+            self.start(next(self.names), arguments=("python", "--keys-need-majority"))
+        self.join()
+        log = log_class().keyed("anna")
+        self.assertEqual(get(log.add.remote("tea")), 1)
+        for pid in list(self.nodes)[1:]:
+            self.end(pid, SIGKILL)
+        eventually(lambda: len(mobula.status()["nodes"]) == 1)
+        self.assertRaisesRegex(mobula.MobulaError, "no majority", get, log.add.remote("milk"))
+
     def test_a_ledger_loses_nothing_through_joins_drains_a_deploy_and_a_rollback(self):
         def account_class(has_note):
             @mobula.actor(checkpoint=True)

@@ -25,6 +25,11 @@ impl Plan {
         self.pauses = Some(Backoff::new(PAUSE_MIN, PAUSE_MAX));
     }
 
+    /// Whether the plan pauses after too many restarts, and has not been asked to end.
+    pub(crate) fn goes_on_after_failures(&self) -> bool {
+        self.pauses.is_some() && !self.is_ending()
+    }
+
     /// Whether the plan has stopped its children, and waits for [`end_pause`](Self::end_pause).
     pub(crate) fn is_paused(&self) -> bool {
         self.pause == Some(Pause::Begun)

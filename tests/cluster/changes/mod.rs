@@ -2,6 +2,7 @@
 
 #[cfg(all(feature = "cli", feature = "operate"))]
 mod check;
+mod chores;
 #[cfg(feature = "cli")]
 mod commands;
 mod ends;

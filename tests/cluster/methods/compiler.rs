@@ -16,6 +16,7 @@ fn a_misuse_of_the_attribute_is_reported_at_its_line() {
 fn a_type_that_does_not_fit_is_reported_at_its_line() {
     check("types.rs");
     check("threads.rs");
+    check("borrows.rs");
 }
 
 #[test]

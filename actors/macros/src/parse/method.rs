@@ -137,7 +137,7 @@ impl Method {
             function.take_reply().map_or_else(|| returned(&function.output), Ok)?
         };
         if matches!(answer, Answer::Future(_) | Answer::Stream(_)) {
-            capture_nothing(&mut item.sig.output);
+            capture_nothing(item);
         }
         let (variant, docs) = (variant_of(&function.name)?, named(&item.attrs, "doc"));
         let (stored, when, serde) =
@@ -261,8 +261,12 @@ fn returned(output: &Type) -> Result<Answer> {
 }
 
 /// A future or a stream runs beside the actor, but in the edition 2024 it would borrow `self` by default.
-fn capture_nothing(output: &mut ReturnType) {
-    if let ReturnType::Type(_, ty) = output
+fn capture_nothing(function: &mut ImplItemFn) {
+    // Without this, the compiler would advise the user to edit the bound that is added below.
+    if let Some(syn::Stmt::Expr(work, None)) = function.block.stmts.last_mut() {
+        *work = syn::parse_quote_spanned!(work.span()=> ::mobula::actors::expansion::assert_owned(#work));
+    }
+    if let ReturnType::Type(_, ty) = &mut function.sig.output
         && let Type::ImplTrait(ty) = &mut **ty
         && !ty.bounds.iter().any(|bound| matches!(bound, TypeParamBound::PreciseCapture(_)))
     {

@@ -71,6 +71,8 @@ struct Reader<'de, 's> {
     labels: Option<Vec<Label<'de>>>,
     /// The type has taken a part without saying what it expects there.
     has_unchecked_part: bool,
+    /// A field that may have been renamed, which only a comparison can tell.
+    doubt: Option<Error>,
     target: Target<'s>,
 }
 
@@ -104,6 +106,7 @@ impl<'de, 's> Reader<'de, 's> {
             left_out: Vec::new(),
             labels: None,
             has_unchecked_part: false,
+            doubt: None,
             target,
         }
     }
@@ -252,7 +255,7 @@ impl<'de, 's> Reader<'de, 's> {
     }
 
     /// Checks the innermost value, which its type has accepted.
-    fn check_end(&self) -> Result<(), Error> {
+    fn check_end(&mut self) -> Result<(), Error> {
         match self.open.last() {
             Some(Open { count, taken, .. }) if taken < count => {
                 Err(Error::new(&format!("it has {count} parts, and its reader takes {taken}")))
@@ -263,7 +266,11 @@ impl<'de, 's> Reader<'de, 's> {
                 fields: Some(fields),
                 count,
                 ..
-            }) => check_renames(written, count / 2, fields, self.target),
+            }) => {
+                let doubt = check_renames(written, count / 2, fields, self.target)?;
+                self.doubt = self.doubt.take().or(doubt);
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -355,9 +362,11 @@ impl<'de> Source<'de> for Reader<'de, '_> {
             return Err(malformed());
         }
         Error::unless_empty(self.rest)?;
-        match self.target.rewrite.filter(|_| self.has_unchecked_part) {
-            Some(rewrite) => check_losses(self.bytes, rewrite),
-            None => Ok(()),
+        let Some(rewrite) = self.target.rewrite else { return Ok(()) };
+        match self.doubt.take() {
+            Some(refusal) if rewrite(self.bytes).is_none() => Err(refusal),
+            None if !self.has_unchecked_part => Ok(()),
+            _ => check_losses(self.bytes, rewrite),
         }
     }
 }

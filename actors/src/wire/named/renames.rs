@@ -9,14 +9,16 @@ use super::{Item, Target, malformed, walk};
 use crate::wire::erased::Error;
 use crate::wire::shape::{Node, What, shown};
 
-/// Checks the `count` fields at the start of `rest` for a struct that has `fields`.
+/// Checks the `count` fields at the start of `rest` for a struct that has `fields`. Serde lists aliases among those,
+/// so a name that is missing may be no field at all. Returns the refusal that holds in that case, unless `losses` can
+/// tell.
 #[cold]
 pub(super) fn check_renames(
     mut rest: &[u8],
     count: usize,
     fields: &'static [&'static str],
     target: Target<'_>,
-) -> Result<(), Error> {
+) -> Result<Option<Error>, Error> {
     let (mut missing, mut ignored) = (fields.to_vec(), Vec::new());
     for _ in 0..count {
         let mut value = rest;
@@ -31,16 +33,20 @@ pub(super) fn check_renames(
         }
     }
     if missing.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
+    let mut doubt = None;
     let (shape, is_unrelated) = ((target.shape)(), missing.len() == fields.len());
     for (old, value) in ignored {
-        let is_like = |new: &&&str| shape.field(fields, new).is_none_or(|it| could_hold(it, value));
-        if let Some(new) = missing.iter().find(|new| is_unrelated || is_like(new)) {
-            return Err(refusal(old, new));
+        for new in &missing {
+            match shape.field(fields, new) {
+                None if !is_unrelated => doubt = doubt.or_else(|| Some(refusal(old, new))),
+                Some(field) if !is_unrelated && !could_hold(field, value) => {}
+                _ => return Err(refusal(old, new)),
+            }
         }
     }
-    Ok(())
+    Ok(doubt)
 }
 
 pub(super) fn refusal(old: &str, new: &str) -> Error {

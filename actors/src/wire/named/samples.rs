@@ -1,8 +1,8 @@
 //! Looks into made-up values, and varies them.
 
-use super::{Item, append, walk};
+use super::{Item, NONE, append, walk};
 
-/// Returns the value with the largest number of each type, and with the smallest.
+/// Returns the value with the largest number of each type, with the smallest, and with empty options.
 pub(crate) fn extremes(named: &[u8]) -> Vec<Vec<u8>> {
     let with = |is_largest: bool| {
         let (mut bytes, mut read) = (Vec::new(), 0);
@@ -17,7 +17,24 @@ pub(crate) fn extremes(named: &[u8]) -> Vec<Vec<u8>> {
         });
         walked.ok().map(|()| bytes).filter(|bytes| bytes != named)
     };
-    [true, false].into_iter().filter_map(with).collect()
+    let emptied = [true, false].into_iter().filter_map(|is_any| with_none(named, is_any));
+    [true, false].into_iter().filter_map(with).chain(emptied).collect()
+}
+
+/// Returns the value with `None` for each outermost option, or only for those of a number, a text or the like.
+fn with_none(named: &[u8], is_any: bool) -> Option<Vec<u8>> {
+    let (mut rest, mut bytes) = (named, Vec::new());
+    while !rest.is_empty() {
+        let before = rest;
+        let is_some = matches!(Item::take(&mut rest).ok()?, Item::Some);
+        if is_some && (is_any || matches!(Item::take(&mut { rest }), Ok(Item::Value(..)))) {
+            walk(&mut rest, &mut |_, _| Ok(())).ok()?;
+            bytes.push(NONE);
+        } else {
+            bytes.extend_from_slice(&before[..before.len() - rest.len()]);
+        }
+    }
+    (bytes != named).then_some(bytes)
 }
 
 /// Names each reply in a message by the variant in which it stands, and its place there.

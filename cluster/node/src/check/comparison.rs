@@ -169,6 +169,10 @@ impl Description {
                 Ok(_) => {}
             }
         }
+        if is_state && direction == Direction::OldToNew && !own.analysis.is_fully_sampled() {
+            let text = "a part of its type, such as a tagged enum or a flattened struct, cannot be compared";
+            findings.insert(Finding::new(Effect::Unchecked, theirs.title(), text));
+        }
         for (reply, answer) in &theirs.answers {
             let why = own.analysis.try_reading_answer(&self.engine, reply, answer).err();
             findings.extend(why.map(|why| refused("an answer", why)));

@@ -99,6 +99,10 @@ impl SendCredit {
         Some(send_window)
     }
 
+    pub(crate) fn has_window(&self, node: NodeId, actor: ActorId) -> bool {
+        self.nodes().get(&node).is_some_and(|actors| actors.contains_key(&actor))
+    }
+
     pub(crate) fn granted(&self, node: NodeId, actor: ActorId, messages: u32) {
         let nodes = self.nodes();
         if let Some(send_window) = nodes.get(&node).and_then(|actors| actors.get(&actor)) {

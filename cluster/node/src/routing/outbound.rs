@@ -428,6 +428,9 @@ impl Routing {
         deadline: Instant,
         carry_deadline: bool,
     ) -> Result<(), (Outgoing, Why)> {
+        if !carry_deadline {
+            self.verify_first_use(to, deadline).await;
+        }
         loop {
             let changed = self.peers.changed.notified();
             let expires = carry_deadline.then_some(deadline);

@@ -136,6 +136,18 @@ impl Routing {
         }
     }
 
+    /// [Verifies](Self::verify) an address in at most half of the time that is left, unless this node has sent to
+    /// the actor there before, and is therefore told of its moves.
+    pub(super) async fn verify_first_use(&self, to: Address, deadline: Instant) {
+        let Ok((node, _)) = self.find(&to) else { return };
+        let patience = deadline.saturating_duration_since(Instant::now()) / 2;
+        let is_first = to.actor.number != 0 && !self.send_credit.has_window(node, to.actor);
+        if is_first && !patience.is_zero() {
+            // Without an answer, the address is the best guess.
+            let _ = tokio::time::timeout(patience, self.verify(Address { node, ..to })).await;
+        }
+    }
+
     /// Answers a request for the location of an actor. It can concern an actor that never moves, if the
     /// sender had a reference to it before it learned of this node.
     pub(crate) fn answer_locate(&self, actor: ActorId, next: bool, reply: Reply<Located>) {

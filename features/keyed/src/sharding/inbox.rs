@@ -21,7 +21,7 @@ use super::Shard;
 use crate::limits::WAITING_MAX;
 
 /// The number of messages in the mailbox of a keyed actor. Further ones stay in the inbox, which has the limit.
-pub(crate) const FED_MESSAGES: usize = 64;
+const FED_MESSAGES: usize = 64;
 /// The number of messages up to which an inbox takes the casts that were sent before it was known to be full.
 pub(super) const OVERFLOW_MAX: usize = 64 * WAITING_MAX;
 /// The pause before a full mailbox is tried again.

@@ -15,7 +15,7 @@ mod reference;
 
 pub use activations::{Activate, Activations};
 pub use gateway::host;
-pub(crate) use inbox::{Backlog, FED_MESSAGES, Place, Queued};
+pub(crate) use inbox::{Backlog, Place, Queued};
 pub use inbox::{Event, Inbox};
 pub use mobula_node::keys::{Directory, Shard, View, check_key, may_host, shard_of};
 pub use reference::reference;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use futures::future::LocalBoxFuture;
-use mobula_actors::Fault;
+use mobula_actors::{Fault, OnPartition};
 use mobula_command::{
     INVITATION_VARIABLE, MemberArgs, Ticket, learn_members, local_address_towards,
     python_beside_program,
@@ -46,6 +46,10 @@ pub struct PythonArgs {
     /// wait.
     #[arg(long, value_name = "SECONDS", default_value_t = 20)]
     drain_timeout: u32,
+    /// Reject the calls of keyed Python actors while this node reaches no majority of the cluster, instead of
+    /// starting keys from nothing. Give it to all nodes.
+    #[arg(long)]
+    keys_need_majority: bool,
     /// Serve the Python program whose socket is standard input, and end with it.
     #[arg(long, hide = true)]
     driver: bool,
@@ -156,9 +160,12 @@ impl PythonArgs {
         let runs_python = self.capacity.runs_python();
         let interpreter =
             runs_python.then(|| self.python.clone().unwrap_or_else(python_beside_program));
+        let on_partition =
+            if self.keys_need_majority { OnPartition::Wait } else { OnPartition::Restart };
+        let tasks = Tasks::new().on_visitor(is_visitor).keys_on_partition(on_partition);
         let node = PythonNode {
             builder: self.capacity.apply(builder, nodes)?,
-            tasks: interpreter.iter().fold(Tasks::new().on_visitor(is_visitor), Tasks::python),
+            tasks: interpreter.iter().fold(tasks, Tasks::python),
             interpreter,
             is_driver: self.driver,
             has_cluster: config.listen.is_some() || config.relayed || !seeds.is_empty(),

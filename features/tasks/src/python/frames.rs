@@ -71,7 +71,8 @@ pub(crate) enum Kind {
     Began,
     /// The state of the actor. An id other than 0 names an attempt whose result waits until it is stored.
     State,
-    /// The state of a key after the attempt with the id. With the argument 1, its result waits likewise.
+    /// The state of a key after the attempt with the id. If the lowest bit of the argument is set, its result waits
+    /// likewise. The other bits are the milliseconds after which the key expires, or 0.
     KeyState,
     /// The actor has sent its last state, after `Leave`. A worker for tasks ends after its present one.
     Left,

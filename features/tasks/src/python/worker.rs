@@ -234,8 +234,9 @@ impl Connection {
                 self.report(Event::State((id != 0).then_some(id), frame.data.map(Value::from)))
             }
             Kind::KeyState => {
-                let change =
-                    |data: Data| Change { state: data.into(), is_stored: frame.argument == 1 };
+                let (expiry_ms, is_stored) = (frame.argument >> 1, frame.argument & 1 == 1);
+                let expiry = (expiry_ms > 0).then(|| Duration::from_millis(expiry_ms));
+                let change = |data: Data| Change { state: data.into(), is_stored, expiry };
                 self.report(Event::KeyState(id, frame.data.map(change)));
             }
             Kind::Left => self.report(Event::Left),

@@ -28,3 +28,14 @@ impl Gateway {
 async fn caller(gateway: GatewayRef) {
     gateway.open(7).await; // error: takes 0 arguments
 }
+
+#[derive(Serialize, Deserialize)]
+struct Cart;
+
+#[mobula::actor(kind = "shop.cart")]
+impl Cart {}
+
+fn starts(node: Node) {
+    Node::builder().host_keyed::<Cart>(); // error: a keyed actor gets its key as its only argument
+    node.supervised(Gateway { is_open: true }); // error: `Gateway` is made by its `fn new`
+}

@@ -144,3 +144,34 @@ async fn a_loss_is_refused_with_its_field() {
     );
     read::<Length>(&json!({ "unit": "Metres", "value": 0.5 })).unwrap();
 }
+
+#[tokio::test]
+async fn an_alias_is_not_taken_for_a_missing_field() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Order {
+        #[serde(alias = "client")]
+        customer: String,
+        note: Option<String>,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Extended {
+        customer: String,
+        note: Option<String>,
+        express: bool,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Renamed {
+        customer: String,
+        remark: Option<String>,
+    }
+
+    let (customer, note) = (String::from("anna"), Some(String::from("ring twice")));
+    let extended = Extended { customer: customer.clone(), note: note.clone(), express: true };
+    assert_refused::<Order>(
+        &Renamed { customer: customer.clone(), remark: note.clone() },
+        "`remark`",
+    );
+    assert_eq!(read(&extended), Ok(Order { customer, note }));
+}

@@ -11,8 +11,8 @@ use mobula_actors::demand::Demand;
 use mobula_actors::{
     Actor, ActorRef, CallError, Context, DEADLINE_MAX, Fault, Kind, SpawnBoxed, protocol,
 };
-use mobula_keyed::KeyedNode;
 use mobula_keyed::limits::STATE_BYTES_MAX;
+use mobula_keyed::{KeyedContext, KeyedNode};
 use mobula_net::Rights;
 use mobula_node::{Node, Standing};
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,9 @@ use crate::value::Value;
 /// The inputs of a call begin with its arguments, its class and its key. The state follows them.
 const KEY_INPUT: usize = 2;
 
+/// The name of the reminder that deletes a key.
+const EXPIRY: &str = "expiry";
+
 /// The name of the requests that [`answer`] takes.
 pub(crate) const FEATURE: &str = "keys";
 
@@ -57,6 +60,8 @@ pub(crate) enum KeyMsg {
     Call(ActorRef<JobMsg>, Assignment),
     /// Has no effect. Earlier releases kept a key awake with it.
     Busy,
+    /// The reminder of a key that has had no call for its time.
+    Expire,
 }
 // Because of this prefix, callers and the hosts that copy states need the right to send code.
 protocol!(KeyMsg = "mobula.code.key/1");
@@ -172,8 +177,10 @@ impl Actor for PythonKey {
     }
 
     async fn handle(&mut self, message: KeyMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
-        if let KeyMsg::Call(job, assignment) = message {
-            self.call(job, assignment, ctx).await?;
+        match message {
+            KeyMsg::Call(job, assignment) => self.call(job, assignment, ctx).await?,
+            KeyMsg::Expire => self.0.clear(),
+            KeyMsg::Busy => {}
         }
         // A key without an instance is deleted, so that it is neither listed nor kept in memory.
         if self.0.is_empty() {
@@ -211,6 +218,10 @@ impl PythonKey {
                 reply.send(Report::failed(error));
                 return Ok(());
             }
+        }
+        match change.expiry {
+            Some(expiry) => ctx.remind(EXPIRY, expiry, KeyMsg::Expire)?,
+            None => drop(ctx.cancel_reminder(EXPIRY)),
         }
         if change.is_stored {
             ctx.reply_when_stored(reply, Report::Finished(finished));
