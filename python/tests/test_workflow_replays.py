@@ -32,6 +32,7 @@ class Run:
         self.execution = Execution("id", recorded, patches)
         self.patches, self.hashes, self.notes = [], [], []
         self.steps, self.open, self.events, self.end = [], set(), [], None
+        self.withdrawn = []
 
         async def main():
             return values.encode(await code(Flow(self.execution, Options())), object, "its result")
@@ -50,6 +51,7 @@ class Run:
             self.hashes.append(step["options"].get("arguments"))
         self.notes += report.get("notes", [])
         self.open -= set(report["abandoned"])
+        self.withdrawn += report.get("withdrawn", [])
         self.end = report["end"]
 
     def tell(self, event):
@@ -166,7 +168,7 @@ class Replays(unittest.TestCase):
             run.finish_named(name)
         self.assertEqual((run.waits_for(), run.end), (["report b"], None))
         run.finish_named("report b")
-        self.assertEqual(run.end, {"Failed": "CancelledError"})
+        self.assertEqual(run.end, "Cancelled")
 
     def test_a_step_that_the_node_has_cancelled_starts_no_clean_up_beside_a_payment(self):
         async def code(flow):
@@ -181,7 +183,7 @@ class Replays(unittest.TestCase):
         for name in ["pay", "refund", "timer"]:
             self.assertIsNone(run.end)
             run.finish_named(name)
-        self.assertEqual(run.end, {"Failed": "CancelledError"})
+        self.assertEqual(run.end, "Cancelled")
 
     def test_a_result_of_the_first_format_that_looks_renamed_is_read_with_a_warning(self):
         def pay() -> Receipt:
@@ -195,7 +197,7 @@ class Replays(unittest.TestCase):
         self.assertRegex(*run.execution.warnings, "step 1 has `cents`.* lacks `paid`")
 
     def test_a_timeout_does_not_say_that_a_payment_which_has_begun_has_not_run(self):
-        """PW-4"""
+        """PWC-1"""
 
         async def code(flow):
             try:
@@ -238,7 +240,56 @@ class Replays(unittest.TestCase):
             await asyncio.gather(pay_all(flow), step(flow, "check"))
 
         run = Run(code, [{"Failed": {"step": 2, "text": "no", "is_unknown": False}}])
-        self.assertEqual((run.steps, run.end), (["pay", "check"], {"Failed": "step 'check': no"}))
+        self.assertIsNone(run.end)
+        run.finish_named("pay")
+        self.assertRegex(*run.execution.warnings, "step 1, 'pay' .* has had its effect")
+        # The node cancels the next payment in the turn that has reached it.
+        run.tell({"StepCancelled": {"step": 3}})
+        self.assertEqual((run.withdrawn, run.end["Failed"]["text"]), ([1, 3], "step 'check': no"))
+
+    def test_a_payment_gives_its_outcome_through_any_number_of_timeouts_and_cancellations(self):
+        """PWC-1"""
+
+        async def code(flow):
+            paying = asyncio.wait_for(asyncio.wait_for(step(flow, "pay", once=True), 9), 8)
+            task = asyncio.create_task(paying)
+            for name in "first", "second":
+                await step(flow, name)
+                task.cancel()
+            return await task
+
+        run = Run(code)
+        for name in "first", "second", "pay":
+            run.finish_named(name)
+        self.assertEqual(values.decode(run.end["Completed"], int), run.steps.index("pay") + 1)
+
+    def test_a_cancellation_that_was_put_off_spares_a_clean_up(self):
+        """PWC-1"""
+
+        async def pay(flow):
+            try:
+                await step(flow, "pay", once=True)
+            finally:
+                await step(flow, "refund", despite_cancel=True)
+            await step(flow, "mail")
+
+        run = Run(lambda flow: asyncio.wait_for(pay(flow), 5))
+        for name in "timer", "pay":
+            run.finish_named(name)
+        self.assertEqual(run.waits_for(), ["refund"])
+
+    def test_a_payment_whose_result_a_cancelled_gather_drops_is_reported(self):
+        """PWC-2"""
+
+        async def code(flow):
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(asyncio.gather(step(flow, "pay", once=True)), 5)
+
+        run = Run(code)
+        for name in "timer", "pay":
+            run.finish_named(name)
+        self.assertRegex(*run.execution.warnings, "'pay' .* has had its effect")
+        self.assertIn("Completed", run.end)
 
     def test_the_end_of_the_function_cancels_its_other_tasks(self):
         async def code(flow):
@@ -257,7 +308,7 @@ class Replays(unittest.TestCase):
                 group.create_task(step(flow, "b"))
 
         run = Run(code, [{"Failed": {"step": 2, "text": "KeyError: 7", "is_unknown": False}}])
-        self.assertEqual((run.open, run.end), ({2}, {"Failed": "step 'a': KeyError: 7"}))
+        self.assertEqual((run.open, run.end["Failed"]["text"]), ({2}, "step 'a': KeyError: 7"))
 
     def test_what_a_replay_could_not_repeat_stops_the_workflow_and_names_the_line(self):
         async def thread(flow):

@@ -12,9 +12,7 @@ use mobula_node::{Node, NodeBuilder};
 
 use crate::codec::Name;
 use crate::error::catch_panic;
-#[cfg(feature = "test-util")]
-use crate::run::Records;
-use crate::run::{Halt, Run};
+use crate::run::{Halt, Records, Run};
 use crate::runtime::{Runtime, label};
 use crate::workflow::driver::Workflows;
 
@@ -24,6 +22,8 @@ pub(crate) trait Behaviour: Send + Sync + 'static {
 
     /// For a projection, the kind of its entities.
     const PROJECTS: Option<&'static str> = None;
+
+    const IS_ENTITY: bool = false;
 
     /// Returns the code of a kind of workflow.
     fn workflows(&self) -> Option<&Workflows> {
@@ -46,6 +46,11 @@ pub(crate) trait Behaviour: Send + Sync + 'static {
         Box::pin(async { inbox.reject(stuck) })
     }
 
+    /// Says why this code could not continue an entity with these stored messages. It changes nothing.
+    fn verify<'a>(&'a self, _: Records<'a>, _: Vec<Vec<u8>>) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async { None })
+    }
+
     /// Returns the encoded state of an entity.
     #[cfg(feature = "test-util")]
     fn stored_state<'a>(&self, _: Records<'a>) -> BoxFuture<'a, Option<Vec<u8>>> {
@@ -63,6 +68,12 @@ pub(crate) trait Host: Send + Sync {
         self.workflows().is_some()
     }
     fn workflows(&self) -> Option<&Workflows>;
+    fn is_entity(&self) -> bool;
+    fn verify<'a>(
+        &'a self,
+        records: Records<'a>,
+        messages: Vec<Vec<u8>>,
+    ) -> BoxFuture<'a, Option<String>>;
     fn projects(&self) -> Option<&'static str>;
     fn register(&self, builder: NodeBuilder) -> NodeBuilder;
     fn start(&self, runtime: &Arc<Runtime>, node: Option<&Node>) -> Result<(), Fault>;
@@ -113,6 +124,18 @@ impl<B: Behaviour> Host for Hosted<B> {
 
     fn workflows(&self) -> Option<&Workflows> {
         self.behaviour.workflows()
+    }
+
+    fn is_entity(&self) -> bool {
+        B::IS_ENTITY
+    }
+
+    fn verify<'a>(
+        &'a self,
+        records: Records<'a>,
+        messages: Vec<Vec<u8>>,
+    ) -> BoxFuture<'a, Option<String>> {
+        self.behaviour.verify(records, messages)
     }
 
     fn projects(&self) -> Option<&'static str> {

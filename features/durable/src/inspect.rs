@@ -39,8 +39,10 @@ pub struct Overview {
 pub struct ScheduleSummary {
     /// Its name.
     pub name: String,
-    /// When it next starts a workflow, in Unix milliseconds.
+    /// When it next starts a workflow, in Unix milliseconds; the largest number during a pause.
     pub next_ms: i64,
+    /// Whether it is paused.
+    pub is_paused: bool,
 }
 
 /// The status of one workflow, entity or sink.
@@ -124,6 +126,8 @@ pub struct StepReport {
     pub error: Option<String>,
     /// For a wait for several things, the position of the one that has ended it, from 1.
     pub chosen: Option<u32>,
+    /// Its arguments as text, if it has been in doubt.
+    pub arguments: Option<String>,
 }
 
 impl Journal {
@@ -287,7 +291,7 @@ fn set_aside(limit: u32) -> Statement {
 
 fn schedules(limit: u32) -> Statement {
     sql!(
-        "SELECT name, due_at FROM mobula_message WHERE kind = $1 AND timer <> '' AND due_at IS NOT NULL
+        "SELECT name, due_at, timer FROM mobula_message WHERE kind = $1 AND timer IN ('next', 'paused') AND due_at IS NOT NULL
          ORDER BY due_at LIMIT $2",
         SCHEDULE_KIND,
         i64::from(limit),
@@ -295,7 +299,11 @@ fn schedules(limit: u32) -> Statement {
 }
 
 fn schedule(row: &Row) -> Result<ScheduleSummary> {
-    Ok(ScheduleSummary { name: row.text(0)?.to_owned(), next_ms: row.integer(1)? })
+    Ok(ScheduleSummary {
+        name: row.text(0)?.to_owned(),
+        next_ms: row.integer(1)?,
+        is_paused: row.text(2)? == "paused",
+    })
 }
 
 pub(crate) fn summary(row: &Row) -> Result<Summary> {
@@ -327,7 +335,7 @@ fn incident(row: &Row) -> Result<Incident> {
 }
 
 fn step_report(
-    (number, StepState { site, reached_at, progress, .. }): (u32, StepState),
+    (number, StepState { site, reached_at, shown_arguments, progress, .. }): (u32, StepState),
 ) -> StepReport {
     let (output, error) = match progress.result {
         Some(Ok(output)) => (Some(json(&output)), None),
@@ -343,6 +351,7 @@ fn step_report(
         output,
         error,
         chosen: progress.chosen.map(|position| position + 1),
+        arguments: shown_arguments,
     }
 }
 

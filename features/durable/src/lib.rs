@@ -70,7 +70,7 @@ pub use journal::{Journal, JournalOptions};
 pub use projection::{Change, Projection};
 pub use queue::Queue;
 #[cfg(feature = "schedules")]
-pub use schedule::Schedule;
+pub use schedule::{Overlap, Schedule};
 pub use service::{Durable, DurableBuilder, DurableNode, DurableStatus, DurableTrees};
 pub use sink::Effect;
 pub use status::Status;

@@ -55,11 +55,18 @@ impl Journal {
         self.resolve(Name::checked(kind, id)?, None).await
     }
 
-    /// Loads a stuck actor again, and delivers its messages that were set aside.
+    /// Loads a stuck actor again, and delivers its messages that were set aside. A workflow that has failed
+    /// continues from the step that failed, with the same idempotency keys.
     ///
     /// # Errors
-    /// Fails if the actor is not stuck and has no such messages.
+    /// Fails if the actor is not stuck and has no such messages. A failed workflow cannot continue if it has
+    /// reacted with further steps, if it was cancelled, if it is a child, or if it has failed with one.
     pub async fn retry(&self, kind: &str, id: &str) -> Result<()> {
+        let failed =
+            "SELECT id FROM mobula_actor WHERE kind = $1 AND name = $2 AND status = 'failed'";
+        if !self.store.read(sql!(failed, kind, id)).await?.is_empty() {
+            return self.resume(Name::checked(kind, id)?).await;
+        }
         let restore = sql!(
             "UPDATE mobula_message SET due_at = 0, error = '' WHERE kind = $1 AND name = $2 AND due_at IS NULL RETURNING id",
             kind,
@@ -174,6 +181,16 @@ impl Journal {
             )));
         }
         Ok(())
+    }
+
+    async fn resume(&self, workflow: Name) -> Result<()> {
+        let (step, attempt) = self.history(&workflow).await?.1.failed_step().map_err(|why| {
+            let id = &workflow.name;
+            JournalError::Invalid(format!(
+                "{id:?} cannot continue, because {why}: use `mobula flows fork`"
+            ))
+        })?;
+        self.command(workflow, &Command::Settle { step, attempt, output: None }).await
     }
 
     pub(crate) async fn resolve(&self, workflow: Name, output: Option<ByteBuf>) -> Result<()> {

@@ -38,6 +38,8 @@ class StepRun:
         self._spent: dict[str, int] = {}
         self._retry_after_ms = 0
         self._exception: bytes | None = None
+        #: The last `Fatal` of `write`, which says nothing about the effect of the step.
+        self._refusal: Fatal | None = None
         self._items: deque[bytes] = deque()
         # None once the attempt has ended.
         self._room: int | None = STREAM_BYTES_MAX
@@ -62,8 +64,15 @@ class StepRun:
 
         It is committed within 50 ms, or with the result. If the attempt fails, readers are told to discard
         it. Raises `Fatal` if the item cannot be stored or the stream is full, and after the attempt has been
-        cancelled or has timed out.
+        cancelled or has timed out. That leaves a `once` step in doubt.
         """
+        try:
+            self._write(item)
+        except Fatal as refusal:
+            self._refusal = refusal
+            raise
+
+    def _write(self, item: Any) -> None:
         try:
             data = values.encode_untyped(item, "an item of the stream")
         except SerializationError as error:
@@ -183,7 +192,7 @@ async def _outcome(workflow: str, step: Step, body: Body, run: StepRun) -> dict[
     except BaseException as error:
         log.warning("attempt %d of %r in %r has failed", run.attempt, step.name, workflow, exc_info=error)
         run._exception = record_of(error)
-        if isinstance(error, Fatal):
+        if isinstance(error, Fatal) and not (step.options.once and error is run._refusal):
             return {"Fatal": described(error)}
         # An exception can come after the effect as well as before it.
         return {"Unknown" if step.options.once or _may_have_run(error) else "Failed": described(error)}

@@ -26,8 +26,9 @@ def check_workflows(
 ) -> list[str]:
     """Returns a line for each open workflow that would be stuck with the declared code, or would differ.
 
-    A kind that has open workflows and no code gets a line too. No step runs and nothing is written, so nodes
-    may be using the journal. Raises `WorkflowError` if the journal cannot be read, or after the `timeout`.
+    So does a kind that has open workflows or a schedule and no code, and a kind of entity that could not read
+    its states or timers. No step runs and nothing is written, so nodes may be using the journal. Raises
+    `WorkflowError` if the journal cannot be read, or after the `timeout`.
 
         import shop
 
@@ -35,7 +36,7 @@ def check_workflows(
             assert mobula.check_workflows("backup/shop.db") == []
     """
     declared.check_not_importing()
-    if not apps.workflows:
+    if not apps.workflows and not apps.entities:
         raise WorkflowError("this program has declared no workflow: import the new code before the check")
     if why := why_missing("check"):
         raise WorkflowError(why)

@@ -69,6 +69,15 @@ def is_same(first: Any, second: Any) -> bool:
         return False
 
 
+def has_lost_nothing(value: Any, rebuilt: Any) -> bool:
+    """Like `is_same`, and they must also hold the same besides that, such as attributes and time zones."""
+    comparison = _Comparison()
+    try:
+        return comparison.compare(value, rebuilt) and not comparison.losses
+    except Mismatch:
+        return False
+
+
 class _Comparison:
     def __init__(self) -> None:
         self.losses: list[Mismatch] = []

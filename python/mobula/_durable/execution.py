@@ -2,10 +2,9 @@
 
 Invariants:
 - **PW-1** The same events in the same order make the code reach the same steps in the same order.
-- **PW-2** The code is not cancelled while it awaits a child, or a step with `once` or `despite_cancel`.
+- **PW-2** The code is not cancelled while it awaits a child, a call of an entity, or a step with `once` or
+  `despite_cancel`.
 - **PW-3** A workflow ends only after all of its tasks have ended.
-- **PW-4** A task that is cancelled during a `once` step which has begun gets the outcome first, so that no
-  timeout says that it has not run. The cancellation follows where the task next waits.
 """
 
 from __future__ import annotations
@@ -18,19 +17,18 @@ from typing import Any, Callable, NoReturn
 
 from .._runtime.errors import SerializationError
 from . import locations, values
+from .cancellations import Cancellations
 from .errors import Fatal, OverBudget, StepFailed, described, failure_text, leaves
 from .fingerprints import Fingerprint, RecordedNames
 from .kept import Kept
 from .limits import ANSWER_BYTES, PUBLISHED_BYTES_MAX
 from .loop import Loop, Timer, log
 from .randomness import Draws
-from .step_errors import lost_class, step_failure
+from .step_errors import lost_class, record_of, step_failure
 from .steps import NO_OPTIONS, Options, Step, milliseconds
 
 # How often the tasks of a workflow are cancelled when it leaves memory.
 UNLOAD_ROUNDS = 100
-# Histories of release 0.3.0 have gone on without the outcome of a cancelled `once` step.
-OUTCOME_FIRST = "mobula.once ends before a cancellation"
 CORRECT_IT = "deploy corrected code, or give it up with `mobula flows cancel`"
 
 
@@ -46,8 +44,9 @@ class Execution:
         patches: Iterable[str] = (),
         seeds: Iterable[tuple[int, str]] = (),
         kind: str = "",
+        forbids_network: bool = False,
     ) -> None:
-        self.kind, self.options = kind, NO_OPTIONS
+        self.kind, self.options, self.forbids_network = kind, NO_OPTIONS, forbids_network
         self.id, self.loop = id, Loop(self)  # type: ignore[abstract]
         #: The titles of the steps in the history, and the number of steps that the code has reached.
         self.recorded, self.reached = recorded, 0
@@ -57,8 +56,9 @@ class Execution:
         self.draws = Draws(seeds, lambda: self.reached + 1, self._note)
         #: The sizes of the published values, and the warnings so far.
         self.published, self.warnings = dict[str, int](), set[str]()
-        self.patches = dict.fromkeys(patches, True)
-        self.names = RecordedNames(self.patches)
+        #: The patches of the history, and the answers that the code has got so far.
+        self.recorded_patches, self.patches = set(patches), dict[str, bool]()
+        self.names = RecordedNames(self.recorded_patches)
         #: The steps whose results the code waits for, and those whose bodies may still be needed.
         self.open: dict[int, Step] = {}
         self.bodies: dict[int, Step] = {}
@@ -72,8 +72,7 @@ class Execution:
         self.end: Any = None
         #: The steps that the node has cancelled. Their tasks learn of it after the function itself.
         self.held: list[asyncio.Future[Any]] = []
-        #: The tasks whose cancellation a `once` step has put off, with the number of their cancellations.
-        self.put_off: list[tuple[asyncio.Task[Any], int]] = []
+        self.cancellations = Cancellations(self)
         self.is_cancelled = self.is_cancel_due = self.is_closing = False
 
     def begin(self, code: Callable[[], Awaitable[bytes]], fails_on: tuple[type[Exception], ...]) -> None:
@@ -136,13 +135,12 @@ class Execution:
 
     async def perform(self, step: Step) -> Any:
         step.waiter = future = self.loop.create_future()
+        step.task = asyncio.current_task(self.loop)
         self._reach(step)
         try:
             return await future
         except asyncio.CancelledError as cancellation:
-            if not self._may_have_begun(step, future):
-                raise
-            return await self._await_outcome(step, future, cancellation)
+            return await self.cancellations.outcome_of_step(step, cancellation)
         finally:
             self._abandon(step)
 
@@ -162,7 +160,7 @@ class Execution:
 
     def patched(self, name: str) -> bool:
         if name not in self.patches:
-            self.patches[name] = self.reached >= len(self.recorded)
+            self.patches[name] = name in self.recorded_patches or self.reached >= len(self.recorded)
             self.new_patches += [name] if self.patches[name] else []
         return self.patches[name]
 
@@ -188,6 +186,12 @@ class Execution:
             self.warnings.add(reason)
             self._note({"Difference": {"reason": reason, "remedy": remedy}})
 
+    def use_network(self, reason: str, remedy: str) -> None:
+        self.differ(reason, remedy)
+        if self.forbids_network:
+            self.get_stuck(reason, remedy)
+            raise Stopped(reason)
+
     def start_timer(self, timer: Timer, seconds: float) -> Callable[[], None]:
         # A cancellation reaches the task that waits, and its clean-up may still need timeouts.
         fields, options = {"duration_ms": milliseconds(seconds, "delay")}, Options(despite_cancel=True)
@@ -204,37 +208,6 @@ class Execution:
 
     def _note(self, note: Any) -> None:
         self.notes.append(note)
-
-    def _may_have_begun(self, step: Step, future: asyncio.Future[Any]) -> bool:
-        """Whether a cancelled task has to wait for the outcome of this step (PW-4)."""
-        is_undecided = step.number in self.open or not future.cancelled()
-        is_ending = self.is_closing or self.loop.is_unloaded
-        return step.runs_once() and is_undecided and not is_ending and self.patched(OUTCOME_FIRST)
-
-    async def _await_outcome(
-        self, step: Step, future: asyncio.Future[Any], cancellation: asyncio.CancelledError
-    ) -> Any:
-        """Only the node knows whether the step has begun. If it has not, its result is the cancellation."""
-        if future.cancelled():
-            step.waiter = future = self.loop.create_future()
-            step.is_withdrawn = True
-            self.withdrawn.append(step.number)
-        try:
-            return await future
-        except asyncio.CancelledError:
-            raise cancellation from None
-        finally:
-            if not future.cancelled() and (task := asyncio.current_task()) is not None:
-                self.put_off.append((task, _cancellations(task)))
-
-    def _cancel_put_off(self) -> bool:
-        """Cancels the tasks again, unless a timeout whose block they have left has taken that back."""
-        put_off, self.put_off = self.put_off, []
-        tasks = [task for task, count in put_off if _cancellations(task) >= count and task.cancel()]
-        for task in tasks:
-            # It is still the same cancellation.
-            getattr(task, "uncancel", int)()
-        return bool(tasks)
 
     def _reach(self, step: Step) -> None:
         self.reached = step.number = self.reached + 1
@@ -330,13 +303,13 @@ class Execution:
 
     def _wind_down(self) -> bool:
         """Cancels what has to end (PW-2). Returns whether that gives the loop more to do."""
-        if self.put_off and self._cancel_put_off():
+        if self.cancellations.put_off and self.cancellations.cancel_put_off():
             return True
         if self.main.done():
             self.is_cancel_due = False
             if self._close():
                 return True
-        elif self.is_cancel_due and not any(step.delays_cancellation() for step in self.open.values()):
+        elif self.is_cancel_due and not any(map(self.cancellations.is_held_up_by, self.open.values())):
             self.is_cancel_due = False
             return self.main.cancel()
         if self.is_cancel_due or not self.held:
@@ -360,11 +333,12 @@ class Execution:
 
     def _check_outcome(self) -> None:
         try:
-            self.outcome: dict[str, Any] = {"Completed": self.main.result()}
+            self.outcome: Any = {"Completed": self.main.result()}
         except BaseException as error:
-            is_cancellation = isinstance(error, asyncio.CancelledError) and self.is_cancelled
-            if is_cancellation or all(isinstance(it, self.fails_on) for it in leaves(error)):
-                self.outcome = {"Failed": failure_text(error)}
+            if isinstance(error, asyncio.CancelledError) and self.is_cancelled:
+                self.outcome = "Cancelled"
+            elif all(isinstance(it, self.fails_on) for it in leaves(error)):
+                self.outcome = {"Failed": {"text": failure_text(error), "exception": record_of(error)}}
             else:
                 self._fail(error)
 
@@ -374,8 +348,3 @@ class Execution:
             log.error("the workflow %r is stuck", self.id, exc_info=error)
             cause = next((it for it in leaves(error) if not isinstance(it, self.fails_on)), error)
             self.get_stuck(f"its code raised {described(cause)} ({locations.of_error(cause)})")
-
-
-def _cancellations(task: asyncio.Task[Any]) -> int:
-    """Before Python 3.11 nothing takes a cancellation back."""
-    return int(getattr(task, "cancelling", int)())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import reprlib
 from collections.abc import Awaitable, Coroutine, Mapping, Sequence
 from contextvars import copy_context
 from datetime import datetime
@@ -11,9 +12,11 @@ from typing import TYPE_CHECKING, Any, Callable, NoReturn, TypeVar, overload
 from uuid import UUID
 
 from .._runtime.hints import P, T
+from .._text import readable
 from . import apps, values
 from .chat import Chat, Completion
 from .entities import EntityMethod
+from .errors import TEXT_LENGTH_MAX
 from .execution import Execution, Stopped
 from .fingerprints import Fingerprint, fingerprint
 from .limits import COUNT_MAX, checked_name
@@ -41,12 +44,18 @@ Input = TypeVar("Input")
 
 UNSTATED: Any = object()
 
+# It also survives a `__repr__` that fails.
+_brief = reprlib.Repr()
+_brief.maxstring = _brief.maxother = 300
+_brief.maxlist = _brief.maxtuple = _brief.maxdict = 20
+
 
 class Flow:
     """Runs the steps of a workflow, which gets it as its first argument.
 
     Each method returns a coroutine, and any number of them can run at a time with `asyncio.gather`,
-    `asyncio.wait` or tasks. Cancelling one cancels its step.
+    `asyncio.wait` or tasks. Cancelling one cancels its step. A `once` step, a call of an entity or a child
+    that has begun gives its outcome first.
     """
 
     def __init__(self, execution: Execution, options: Options) -> None:
@@ -125,6 +134,7 @@ class Flow:
             fields = function.addressed(args, kwargs)
             step = Step(options.name or function.__name__, "Call", fields, options, returns)
             step.arguments = _fingerprint((fields["kind"], fields["key"], *args), kwargs)
+            step.shown_arguments = _shown((fields["key"], *args), kwargs) if options.once else None
             return self._perform(step)
         (returns,) = options.returns or (values.annotation_of(function, "return"),)
         # All attempts get the arguments as they are now, whatever the code does with them meanwhile.
@@ -135,7 +145,9 @@ class Flow:
             function = function.func
         name = options.name or str(getattr(function, "__name__", type(function).__name__))
         arguments = _fingerprint(options.depends_on or args, kwargs)
-        return self._perform(Step(name, "Run", None, options, returns, body, arguments))
+        step = Step(name, "Run", None, options, returns, body, arguments)
+        step.shown_arguments = _shown(options.depends_on or args, kwargs) if options.once else None
+        return self._perform(step)
 
     def chat(
         self,
@@ -163,7 +175,7 @@ class Flow:
         return flow._depending_on(messages).step(chat.complete)
 
     def sleep(self, duration: Duration) -> Coroutine[Any, Any, None]:
-        """Waits for some seconds or a `timedelta`. A workflow that waits for long uses no memory."""
+        """Waits for some seconds or a `timedelta`, which a replay cannot change. It soon uses no memory."""
         fields = {"duration_ms": milliseconds(duration, "duration")}
         return self._perform(Step("", "Sleep", fields, self._without_body()))
 
@@ -192,7 +204,8 @@ class Flow:
     def child(self, workflow: Workflow[Input, T], input: Input = UNSTATED) -> Coroutine[Any, Any, T]:
         """Runs another workflow, on any node that hosts it, and returns its output.
 
-        Raises `StepFailed` if it fails. A child is cancelled with its parent, and ends before it.
+        Raises a `StepFailed` that also has the class of its exception if it fails. A child is cancelled with
+        its parent, and ends before it.
         """
         if not hasattr(workflow, "encode_input"):
             raise TypeError(f"a child is a function with `@mobula.workflow`, not {workflow!r}")
@@ -309,6 +322,11 @@ def current_flow() -> Flow | None:
 
 async def _moment(execution: Execution, step: Step) -> datetime:
     return moment(await execution.perform(step))
+
+
+def _shown(args: tuple[Any, ...], kwargs: dict[str, Any]) -> str | None:
+    named = (f"{name}={_brief.repr(value)}" for name, value in kwargs.items())
+    return readable(", ".join([*map(_brief.repr, args), *named])[:TEXT_LENGTH_MAX]) or None
 
 
 def _fingerprint(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Fingerprint | None:

@@ -52,7 +52,7 @@ def _reported(method: Callable[..., Any]) -> Callable[..., Any]:
             reason = (
                 f"its code uses the network between steps ({locations.here()}), as each replay does again"
             )
-            owner.differ(reason, "move that into a step, and deploy")
+            owner.use_network(reason, "move that into a step, and deploy")
         return method(opened, *args, **options)
 
     return call

@@ -89,6 +89,10 @@ class Host:
             kind, key, stored, invocation["method"], bytes(invocation["arguments"])
         )
 
+    def verify(self, kind: str, state: bytes | None, invocations: list[dict[str, Any]]) -> str | None:
+        calls = [(it["method"], bytes(it["arguments"])) for it in invocations]
+        return transactions.verify(kind, None if state is None else bytes(state), calls)
+
     def _begin(self, kind: str, id: str, input: bytes, **history: Any) -> Execution:
         execution = Execution(id, kind=kind, **history)
         if (workflow := apps.workflows.get(kind)) is None:

@@ -13,6 +13,7 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any, Callable, NoReturn, Protocol
 
 if TYPE_CHECKING:
+    from .cancellations import Cancellations
     from .randomness import Draws
 
 log = logging.getLogger("mobula.workflows")
@@ -24,9 +25,10 @@ class Owner(Protocol):
     main: asyncio.Task[bytes]
     draws: Draws
     is_replaying: bool
+    cancellations: Cancellations
 
-    def differ(self, reason: str, remedy: str) -> None:
-        """Reports something that a replay may not repeat alike."""
+    def use_network(self, reason: str, remedy: str) -> None:
+        """Reports a call that each replay would repeat, or stops the code before it is made."""
 
     def start_timer(self, timer: Timer, seconds: float) -> Callable[[], None]:
         """Returns the function that stops the timer."""
@@ -162,7 +164,8 @@ def make_asyncio_repeatable() -> None:
             as_completed=_with_tasks_in_order(module.as_completed),
             wait_for=_with_own_wait_for(module.wait_for),
         )
-    vars(asyncio.tasks)["_GatheringFuture"].__hash__ = _hash_of_gathering
+    gathering = vars(asyncio.tasks)["_GatheringFuture"]
+    gathering.__hash__, gathering.cancel = _hash_of_gathering, _with_lost_outcomes_reported(gathering.cancel)
 
 
 def _with_tasks_in_order(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -187,16 +190,40 @@ async def _wait_for(fut: Awaitable[Any], timeout: float | None) -> Any:
     """Before Python 3.12 the awaitable runs as a task, and so reaches its steps later than in 3.12."""
     if timeout is None:
         return await fut
-    task = asyncio.ensure_future(fut)
+    task, owner = asyncio.ensure_future(fut), running_owner()
+    assert owner is not None
     try:
         await asyncio.wait([task], timeout=timeout)
-    finally:
         is_late = task.cancel()
+    except asyncio.CancelledError as cancellation:
+        task.cancel()
+        return await owner.cancellations.outcome_first(task, cancellation)
+    try:
         if is_late:
             await asyncio.wait([task])
-    if is_late and task.cancelled():
-        raise asyncio.TimeoutError
-    return task.result()
+    except asyncio.CancelledError as cancellation:
+        if not owner.cancellations.waits_for_all():
+            raise
+        return await owner.cancellations.outcome_first(task, cancellation)
+    try:
+        return task.result()
+    except asyncio.CancelledError:
+        if is_late:
+            raise asyncio.TimeoutError from None
+        raise
+
+
+def _with_lost_outcomes_reported(cancel: Callable[..., bool]) -> Callable[..., bool]:
+    """A `gather` that is cancelled raises that, whatever its tasks return."""
+
+    @wraps(cancel)
+    def call(gathering: Any, *args: Any, **options: Any) -> bool:
+        loop = gathering.get_loop()
+        if isinstance(loop, Loop) and not gathering.done():
+            loop.owner.cancellations.note_unheard(gathering._children)
+        return cancel(gathering, *args, **options)
+
+    return call
 
 
 def _hash_of_gathering(future: asyncio.Future[Any]) -> int:

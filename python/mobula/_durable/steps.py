@@ -85,11 +85,17 @@ class Step:
     waiter: asyncio.Future[Any] | Timer | None = None
     #: Whether its task was cancelled, and still waits to learn whether it has run.
     is_withdrawn: bool = False
+    #: The task that awaits it.
+    task: asyncio.Task[Any] | None = None
+    #: The arguments of a `once` step as text, for the case that it is in doubt.
+    shown_arguments: str | None = None
 
     def for_node(self, patches: list[str]) -> dict[str, Any]:
         options = self.options.for_node()
         if self.arguments is not None:
             options["arguments"] = self.arguments.values
+        if self.shown_arguments is not None:
+            options["shown_arguments"] = self.shown_arguments
         return {
             "name": self.name,
             "location": self.location,
@@ -102,7 +108,7 @@ class Step:
         """About how many bytes `for_node` takes."""
         fields = self.fields or {}
         value = fields.get("input") or fields.get("invocation", {}).get("arguments", b"")
-        return 200 + len(self.name) + len(value)
+        return 200 + len(self.name) + len(value) + len(self.shown_arguments or "")
 
     def does_work(self) -> bool:
         return self.action in ("Run", "Call", "Child")
@@ -110,12 +116,12 @@ class Step:
     def runs_once(self) -> bool:
         return self.options.once and self.action in ("Run", "Call")
 
+    def reports_outcome(self) -> bool:
+        """Whether the code learns how it has ended once it has begun, whatever is cancelled."""
+        return self.runs_once() or self.action in ("Call", "Child")
+
     def cleans_up(self) -> bool:
         return self.options.despite_cancel and not isinstance(self.waiter, Timer)
-
-    def delays_cancellation(self) -> bool:
-        """The node cancels a child, and its end then comes as a result."""
-        return self.options.once or self.action == "Child" or self.cleans_up()
 
 
 def milliseconds(duration: Duration, name: str) -> int:
@@ -128,6 +134,12 @@ def milliseconds(duration: Duration, name: str) -> int:
 
 def moment(unix_ms: int) -> datetime:
     return EPOCH + timedelta(milliseconds=unix_ms)
+
+
+def unix_ms(time: datetime) -> int:
+    if not isinstance(time, datetime) or time.utcoffset() is None:
+        raise TypeError(f"a time must be a `datetime` with a time zone, unlike {time!r}")
+    return (time - EPOCH) // timedelta(milliseconds=1)
 
 
 def checked_pauses(pauses: tuple[Duration, Duration]) -> tuple[int, int]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Mapping
 from contextlib import suppress
 from contextvars import ContextVar
@@ -20,6 +21,7 @@ from .handles import WorkflowHandle
 from .kept import Kept
 from .limits import RESULT_BYTES_MAX, checked_name
 from .loop import log
+from .step_errors import record_of
 from .steps import Duration, checked_amounts, milliseconds
 from .workflows import Workflow
 
@@ -103,21 +105,46 @@ async def handle(kind: str, key: str, state: bytes | None, method: str, argument
     try:
         return {"Done": await _run(apps.entities[kind], key, state, method, arguments)}
     except Fatal as error:
-        return {"Fatal": described(error)}
+        return {"Fatal": _raised(error)}
     except BaseException as error:
         log.warning("`%s` of the %s %r has failed", method, kind, key, exc_info=error)
-        return {"Failed": described(error)}
+        return {"Failed": _raised(error)}
 
 
-async def _run(
-    entity: Entity[Any], key: str, state: bytes | None, method: str, arguments: bytes
-) -> dict[str, Any]:
+def verify(kind: str, state: bytes | None, calls: list[tuple[str, bytes]]) -> str | None:
+    """Says why the entity could not read this state, or begin one of these calls. No method runs."""
+    entity = apps.entities[kind]
+    try:
+        _instance(entity, state)
+    except Exception as error:
+        return str(error)
+    for method, arguments in calls:
+        try:
+            function, named = _call_of(entity, method, arguments)
+            inspect.signature(function).bind(None, **named)
+        except Exception as error:
+            return f"a stored message or timer calls `{method}`, but {error}"
+    return None
+
+
+def _raised(error: BaseException) -> dict[str, Any]:
+    return {"text": described(error), "exception": record_of(error)}
+
+
+def _call_of(entity: Entity[Any], method: str, arguments: bytes) -> tuple[Callable[..., Any], dict[str, Any]]:
     if (function := entity.methods.get(method)) is None:
         raise LookupError(f"the code of this node has no method `{method}`")
     named = {
         name: _decoded(values.decode_argument, bytes(data), values.annotation_of(function, name), f"`{name}`")
         for name, data in values.unpacked(arguments).items()
     }
+    return function, named
+
+
+async def _run(
+    entity: Entity[Any], key: str, state: bytes | None, method: str, arguments: bytes
+) -> dict[str, Any]:
+    function, named = _call_of(entity, method, arguments)
     instance, kept = _instance(entity, state)
     transaction = Transaction(entity, key, instance)
     outer_transaction, outer_entity = _current.set(transaction), running.set((entity.kind, key))

@@ -116,6 +116,12 @@ def encode_whole(value: Any, kind: Any) -> bytes:
     return data + packed(table_of(stored))
 
 
+def encode_on_trial(value: Any, kind: Any, limit: int) -> bytes:
+    """Like `encode`, but logs no loss, for a caller that compares the result itself and has other forms."""
+    checked = _checked(value, kind, "it", limit, None, report=lambda what, losses: None)
+    return _within(limit, checked.data + checked.names, "it")
+
+
 def encode_signal(name: str, value: Any) -> bytes:
     """Also checks the name."""
     return encode_untyped(value, f"the signal {checked_name(name, 'the name of a signal')!r}")
@@ -290,7 +296,13 @@ def _with_names(plain: Any, rest: bytes) -> tuple[Any, bool]:
 
 
 def _checked(
-    value: Any, kind: Any, what: str, limit: int, kept: Kept | None, has_room: bool = True
+    value: Any,
+    kind: Any,
+    what: str,
+    limit: int,
+    kept: Kept | None,
+    has_room: bool = True,
+    report: Callable[[str, list[Mismatch]], None] = report_losses,
 ) -> _Checked:
     """A value that fits the limit only without its details is stored without them."""
     given = value, kind, what, limit, kept
@@ -319,11 +331,11 @@ def _checked(
     table = table_of(stored)
     names = packed(table) if table or trip.reading.needs_names else b""
     if has_room and "details" in table and len(data) + len(names) > limit:
-        report_losses(what, [NO_ROOM])
+        report(what, [NO_ROOM])
         return _checked(*given, has_room=False)
     for it in trips:
         if it.losses and has_room:
-            report_losses(what, it.losses)
+            report(what, it.losses)
     return _Checked(data, names, trip.reading.needs_names, trips[0].attributes)
 
 

@@ -18,7 +18,7 @@ from .handles import WorkflowHandle
 from .kept import Kept
 from .limits import checked_name
 from .requests import Request, text_of
-from .steps import NO_OPTIONS, Duration, Options, checked_amounts, milliseconds, moment
+from .steps import NO_OPTIONS, Duration, Options, checked_amounts, milliseconds, moment, unix_ms
 
 Input = TypeVar("Input")
 Output = TypeVar("Output")
@@ -140,16 +140,21 @@ class Workflow(Generic[Input, Output]):
         *,
         zone: str = "UTC",
         budget: Mapping[str, int] | None = None,
+        overlap: Literal["allow", "skip", "wait"] = "allow",
     ) -> datetime:
         """Starts a workflow at each time of a cron pattern from now on, and returns the next such time.
 
         The schedule is stored under `name`, in place of an earlier one, and each run has the id `NAME/TIME`.
-        After an outage only the latest missed time runs. Raises `WorkflowError` for an invalid pattern or
-        time zone.
+        After an outage only the latest missed time runs. If a run is still open at the next time, `overlap`
+        says whether another starts beside it, is left out, or waits for its end. Raises `WorkflowError` for
+        an invalid pattern or time zone.
 
             report.schedule("nightly", "0 3 * * *", zone="Europe/Berlin")
         """
+        if overlap not in ("allow", "skip", "wait"):
+            raise ValueError(f"`overlap` must be 'allow', 'skip' or 'wait', not {overlap!r}")
         plan = {
+            "overlap": overlap,
             "pattern": checked_name(pattern, "the pattern"),
             "zone": checked_name(zone, "`zone`"),
             "input": text_of(self.encode_input(input)),
@@ -161,6 +166,27 @@ class Workflow(Generic[Input, Output]):
     def unschedule(self, name: str) -> bool:
         """Removes a schedule, and returns whether it existed. The workflows that it has started go on."""
         return bool(Request(self.kind, checked_name(name, "the name of a schedule"), "unschedule").wait())
+
+    def pause_schedule(self, name: str) -> None:
+        """Lets a schedule start no runs until it is resumed. Raises `WorkflowError` if there is none."""
+        self._change_schedule(name, "pause")
+
+    def resume_schedule(self, name: str) -> None:
+        """Ends the pause of a schedule. The times that have passed run only with a `backfill`."""
+        self._change_schedule(name, "resume")
+
+    def backfill(self, name: str, start: datetime, end: datetime) -> None:
+        """Starts a run for each past time of a schedule in this range, unless the journal still has that run.
+
+        Both ends count, and need a time zone. If runs must not overlap, they go one after the other. Raises
+        `WorkflowError` if there is no such schedule, or if it has no such time or more than 10,000.
+
+            report.backfill("nightly", now - timedelta(days=7), now)
+        """
+        self._change_schedule(name, {"backfill": {"from": unix_ms(start), "to": unix_ms(end)}})
+
+    def _change_schedule(self, name: str, change: Any) -> None:
+        Request(self.kind, checked_name(name, "the name of a schedule"), {"change_schedule": change}).wait()
 
     def __call__(self, *args: Any, **kwargs: Any) -> None:
         remedy = "use `.start(id, input)`, or `flow.child(workflow, input)` in another workflow"

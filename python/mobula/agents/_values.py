@@ -23,13 +23,12 @@ import sys
 from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import cached_property
 from itertools import chain
 from typing import Any, Callable, NoReturn
 
 from .._durable import values
 from .._durable.classes import SCALARS, class_at, fields_of, is_model, is_record, past_of, path_of
-from .._durable.comparison import is_same
+from .._durable.comparison import has_lost_nothing
 from .._durable.errors import described
 from .._durable.flow import Flow
 from .._durable.limits import RESULT_BYTES_MAX
@@ -65,7 +64,7 @@ class Forms:
             return self._by_fields(value)
         except SerializationError:
             with suppress(Exception):
-                if _is_alike(value, self.value_of(form := self._by_framework(value))):
+                if is_whole(value, self.value_of(form := self._by_framework(value))):
                     return form
             raise
 
@@ -85,7 +84,7 @@ class Forms:
         raise ValueError(f"this release does not know the form {tag!r}")
 
     def _by_codec(self, value: Any) -> list[Any]:
-        return ["value", path_of(type(value)), values.encode(value, type(value), "it", RESULT_BYTES_MAX)]
+        return ["value", path_of(type(value)), values.encode_on_trial(value, type(value), RESULT_BYTES_MAX)]
 
     def _by_framework(self, value: Any) -> list[Any]:
         raise NotImplementedError
@@ -95,7 +94,7 @@ class Forms:
         given = sorted(value.model_fields_set) if is_model(type(value)) else None
         is_kept = False
         with suppress(Exception):
-            is_kept = fields is not None and _is_alike(
+            is_kept = fields is not None and is_whole(
                 value, self._record(self._class_at(path), fields, given)
             )
         if fields is None or not is_kept:
@@ -138,7 +137,7 @@ def is_whole(value: Any, rebuilt: Any) -> bool:
     """The comparison of workflows cannot judge objects without a usual `==`, such as arrays."""
     with suppress(Exception):
         if type(value) is type(rebuilt):
-            return is_same(value, rebuilt) or pickle.dumps(value, 4) == pickle.dumps(rebuilt, 4)
+            return has_lost_nothing(value, rebuilt) or pickle.dumps(value, 4) == pickle.dumps(rebuilt, 4)
     return False
 
 
@@ -187,7 +186,7 @@ def _declared(value: Any, function: Function | None) -> list[Any] | None:
     """An annotation also finds a class that has moved to another module, or was made in a function."""
     with suppress(Exception):
         if (kind := _returns(function)) is not Any:
-            data = values.encode(value, kind, "it", RESULT_BYTES_MAX)
+            data = values.encode_on_trial(value, kind, RESULT_BYTES_MAX)
             return ["declared", data] if is_whole(value, values.decode(data, kind)) else None
     return None
 
@@ -208,19 +207,6 @@ def _modules_in(form: Any) -> Iterator[str]:
             yield form[1].partition(":")[0]
         for part in form[2].values() if form[0] == "fields" else form[1:]:
             yield from _modules_in(part)
-
-
-def _is_alike(value: Any, rebuilt: Any) -> bool:
-    """Only the codec stores what a record holds besides its fields, so other forms must not need to."""
-    return is_whole(value, rebuilt) and is_whole(_attributes_of(value), _attributes_of(rebuilt))
-
-
-def _attributes_of(value: Any) -> dict[str, Any]:
-    if (fields := fields_of(value)) is None:
-        return {}
-    held = {**getattr(value, "__dict__", {}), **(getattr(value, "__pydantic_private__", None) or {})}
-    names = sorted(held.keys() - fields.keys())
-    return {it: held[it] for it in names if not isinstance(getattr(type(value), it, None), cached_property)}
 
 
 def _is_scalar(value: Any) -> bool:

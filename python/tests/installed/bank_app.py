@@ -16,6 +16,12 @@ DAY = timedelta(days=1)
 COUNTER = mobula.Queue("counter", concurrency=2)
 
 
+class NotCovered(mobula.Fatal):
+    def __init__(self, missing: int):
+        super().__init__("not covered")
+        self.missing = missing
+
+
 @dataclasses.dataclass
 class Booking:
     text: str
@@ -37,6 +43,11 @@ class Account:
         if self.cents > Account.LIMIT:
             raise ValueError("too much")
         return self.cents
+
+    def withdraw(self, cents: int) -> None:
+        if cents > self.cents:
+            raise NotCovered(cents - self.cents)
+        self.cents -= cents
 
     async def statement(self) -> list[Booking]:
         return self.bookings
@@ -174,3 +185,40 @@ class Reject:
 @mobula.workflow("bank.review/1")
 async def review(flow: mobula.Flow) -> list[Union[Approve, Reject]]:
     return [await flow.signal("decision", Union[Approve, Reject]) for _ in range(3)]
+
+
+@mobula.workflow("bank.withdrawal/1")
+async def withdrawal(flow: mobula.Flow, cents: int) -> None:
+    await flow.step(Account.at(flow.id).withdraw, cents)
+
+
+@mobula.workflow("bank.refusals/1")
+async def refusals(flow: mobula.Flow) -> list[str]:
+    account, caught = Account.at(flow.id), []
+    for refused in (
+        flow.step(account.withdraw, 5),
+        flow.child(withdrawal, 7),
+        flow.options(retries=0).step(account.deposit, Account.LIMIT + 1),
+    ):
+        try:
+            await refused
+        except NotCovered as error:
+            caught.append(f"{error.missing} missing: {error}")
+        except ValueError as error:
+            caught.append(f"{error.args}: {error}")
+    return caught
+
+
+@mobula.workflow("bank.deposit/1")
+async def late_deposit(flow: mobula.Flow) -> int:
+    """The first attempt commits, and its answer is lost."""
+    return await flow.options(timeout=0, pauses=(DAY, DAY)).step(Account.at(flow.id).deposit, 5)
+
+
+def pay_card(cents: int, to: str) -> None:
+    mobula.current_step().write(object())
+
+
+@mobula.workflow("bank.card/1")
+async def card(flow: mobula.Flow) -> None:
+    await flow.options(once=True).step(pay_card, 500, to="anna")

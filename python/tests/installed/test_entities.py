@@ -84,6 +84,34 @@ class Entities(WithJournal):
         self.assertRaisesRegex(AttributeError, "it has deposit", getattr, account, "withdraw")
         self.assertEqual((account.deposit(0), Account.at("lucky").deposit(0)), (0, 0))
 
+    def test_the_exceptions_of_entities_and_children_keep_their_class_and_their_fields(self):
+        self.assertEqual(
+            bank_app.refusals.start("refusals").result(PATIENCE_S),
+            [
+                "5 missing: NotCovered: not covered",
+                "7 missing: step 'withdraw': NotCovered: not covered",
+                "('too much',): ValueError: too much",
+            ],
+        )
+
+    def test_the_answer_to_a_step_expires_only_after_that_has_ended(self):
+        def days_kept(key):
+            query = "SELECT (expires_at - strftime('%s') * 1000) / 86400e3 FROM mobula_answer WHERE name = ?"
+            with closing(sqlite3.connect(self.journal, timeout=PATIENCE_S)) as database:
+                return [round(days) for (days,) in database.execute(query, [key])]
+
+        bank_app.withdrawal.start("ended", 0).result(PATIENCE_S)
+        self.assertEqual(days_kept("ended"), [1])
+        bank_app.late_deposit.start("open")
+        eventually(lambda: days_kept("open"))
+        self.assertGreater(*days_kept("open"), 100 * 365)
+
+    def test_a_refused_item_leaves_a_once_step_in_doubt_with_its_arguments(self):
+        self.assertRaisesRegex(
+            mobula.WorkflowStuck, "in doubt", bank_app.card.start("card").result, PATIENCE_S
+        )
+        self.assertIn("arguments: 500, to='anna'", self.flows("show", "card"))
+
     def test_messages_timers_and_workflows_follow_from_a_transaction(self):
         sender, receiver = Account.at("sender"), Account.at("receiver")
         sender.deposit(10)
@@ -202,6 +230,15 @@ class Workflows(WithJournal):
         self.assertEqual(tally.at(started).result(PATIENCE_S), 7)
         noon = tally.schedule("daily", "0 12 * * *", 0, zone="Asia/Tokyo")
         self.assertTrue(noon.hour == 3 and noon - datetime.now(timezone.utc) <= DAY)
+        tally.pause_schedule("daily")
+        self.assertIn("schedule daily: paused", self.flows())
+        tally.backfill("daily", noon - 2 * DAY, noon - 2 * DAY)
+        self.flows("backfill", "daily", f"--from={(noon - DAY).isoformat()}")
+        for day in noon - 2 * DAY, noon - DAY:
+            eventually(lambda day=day: f"daily/{day:%Y-%m-%dT%H:%M:%SZ}" in self.flows())
+        self.flows("resume", "daily")
+        eventually(lambda: "schedule daily: next" in self.flows())
+        self.assertRaisesRegex(mobula.WorkflowError, "no past time", tally.backfill, "daily", noon, noon)
         self.assertRaisesRegex(mobula.WorkflowError, "no cron pattern", tally.schedule, "a", "daily", 0)
 
 

@@ -85,6 +85,8 @@ class CrashTests(TestCase):
             test = mobula.CrashTest(calling, server.getsockname()[1])
             words = r"uses the network between steps \(test_workflow_differences.py:\d+\)"
             self.assertRaisesRegex(AssertionError, words, test.run, id)
+            server.setblocking(False)
+            self.assertRaises(BlockingIOError, server.accept)
 
     def test_a_class_of_exceptions_that_has_lost_its_name_is_noticed(self):
         record = record_of(Declined())
@@ -152,6 +154,40 @@ FIRST = {"NAME": "name", "FAX": "await flow.step(fax)", "KIND": 'rare = mobula.w
 EDITED = {"NAME": 'name.upper() if name in ("ben", "carl") else name', "FAX": "pass", "KIND": ""}
 STUCK = "{}\ntake what varies from a step or from `flow`, or deploy the code that began it"
 
+STORING_APP = """
+import socket, sys
+import mobula
+
+@mobula.entity("account")
+class Account:
+    cents: int = 0
+
+    def open(self) -> None:
+        self.cents = 500
+        mobula.tx().remind("renewal", 86_400, self.renew)
+
+    def renew(self) -> None:
+        pass
+
+@mobula.workflow("billing/1")
+async def billing(flow: mobula.Flow) -> None:
+    pass
+
+@mobula.workflow("calling/1")
+async def calling(flow: mobula.Flow, port: int) -> None:
+    socket.create_connection(("127.0.0.1", port)).close()
+    await flow.signal("answer")
+
+if __name__ == "__main__":
+    mobula.init(journal="shop.db", cpus=1)
+    billing.schedule("yearly", "0 3 1 7 *")
+    Account.at("anna").open()
+    run = calling.start("call", int(sys.argv[1]))
+    while run.info().status != "waiting":
+        pass
+    mobula.shutdown()
+"""
+
 
 class Deploys(TestCase):
     def deploy(self, parts):
@@ -169,6 +205,29 @@ class Deploys(TestCase):
     def check(self, *flags, status):
         flags = ["--app=shop.py", f"--python={sys.executable}", *flags]
         return self.run_in_folder(find_binary(), "check", *flags, status=status)
+
+    def test_a_check_covers_schedules_timers_and_states_and_calls_no_server(self):
+        def findings(*edits):
+            source = STORING_APP
+            for old, new in edits:
+                source = source.replace(old, new)
+            (self.folder / "shop.py").write_text(source)
+            return self.check("--journal=shop.db", status=1).stdout.splitlines()
+
+        (self.folder / "shop.py").write_text(STORING_APP)
+        server = socket.create_server(("127.0.0.1", 0))
+        self.addCleanup(server.close)
+        self.run_in_folder(sys.executable, "shop.py", str(server.getsockname()[1]))
+        server.accept()[0].close()
+
+        network, schedule, timer = findings(("billing/1", "billing/2"), ("renew", "prolong"))
+        self.assertIn("it would differ: its code uses the network between steps", network)
+        self.assertRegex(schedule, 'billing/1: .* no code for those that the schedule "yearly" starts')
+        self.assertRegex(timer, 'entities of account: 1 of 1 .* "anna": .* timer calls `renew`')
+        _, state = findings(("cents", "balance"))
+        self.assertRegex(state, '"anna": the stored state .*`cents`')
+        server.setblocking(False)
+        self.assertRaises(BlockingIOError, server.accept)
 
     def test_a_check_names_the_runs_that_an_edit_breaks_and_the_deploy_agrees(self):
         self.deploy(FIRST)

@@ -18,8 +18,10 @@ use crate::codec::Name;
 use crate::inbox::{Filter, WorkflowPage};
 use crate::journal::{Journal, JournalOptions};
 use crate::runtime::SCHEDULE_KIND;
+use crate::schedule::Change;
 use crate::status::Status;
 use crate::store::{FORMAT, sql};
+use crate::time::Millis;
 use crate::workflow::format::Funds;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -89,12 +91,27 @@ enum FlowAction {
         #[arg(long, value_name = "STEP", value_parser = clap::value_parser!(u32).range(1..))]
         from: u32,
     },
-    /// Load a stuck workflow or entity again, and deliver messages that were set aside.
+    /// Load a stuck workflow or entity again, and deliver messages that were set aside. A failed workflow continues
+    /// from the step that failed.
     Retry { id: String },
     /// Delete the oldest message that an entity or a sink is retrying, or else has set aside.
     Skip { id: String },
     /// Remove a schedule. The workflows that it has started go on.
     Unschedule { name: String },
+    /// Let a schedule start no further runs until it is resumed.
+    Pause { name: String },
+    /// End the pause of a schedule. The times that have passed do not run.
+    Resume { name: String },
+    /// Start a run for each past time of a schedule in a range, unless the journal still has that run.
+    Backfill {
+        name: String,
+        /// The first time that counts, such as 2027-03-01T00:00:00Z.
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
+        from: Millis,
+        /// The last time that counts. The default is now.
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
+        to: Option<Millis>,
+    },
 }
 
 /// The arguments of `mobula journal`.
@@ -198,7 +215,8 @@ impl JournalArgs {
 impl FlowsArgs {
     async fn act(&self, journal: &Journal, action: &FlowAction) -> Result<String> {
         use FlowAction::{
-            Budget, Cancel, Fork, List, Retry, Settle, Show, Signal, Skip, Unschedule,
+            Backfill, Budget, Cancel, Fork, List, Pause, Resume, Retry, Settle, Show, Signal, Skip,
+            Unschedule,
         };
         let id = match action {
             List { status, waits_for, limit } => {
@@ -215,10 +233,15 @@ impl FlowsArgs {
             | Fork { id, .. }
             | Retry { id }
             | Skip { id }
-            | Unschedule { name: id } => id,
+            | Unschedule { name: id }
+            | Pause { name: id }
+            | Resume { name: id }
+            | Backfill { name: id, .. } => id,
         };
         let kind = &match action {
-            Unschedule { .. } => SCHEDULE_KIND.to_owned(),
+            Unschedule { .. } | Pause { .. } | Resume { .. } | Backfill { .. } => {
+                SCHEDULE_KIND.to_owned()
+            }
             _ => self.kind_of(journal, id).await?,
         };
         match action {
@@ -255,6 +278,12 @@ impl FlowsArgs {
             Fork { new_id, from, .. } => journal.fork(kind, id, new_id, *from).await?,
             Retry { .. } => journal.retry(kind, id).await?,
             Unschedule { .. } => journal.unschedule(id).await?,
+            Pause { .. } => journal.change_schedule(id, Change::Pause).await?,
+            Resume { .. } => journal.change_schedule(id, Change::Resume).await?,
+            Backfill { from, to, .. } => {
+                let change = Change::Backfill { from: *from, to: to.unwrap_or(Millis::MAX) };
+                journal.change_schedule(id, change).await?;
+            }
         }
         self.render(&serde_json::json!({ "stored": true }), |_| format!("{STORED}\n"))
     }
@@ -333,6 +362,12 @@ fn parse_status(text: &str) -> std::result::Result<Status, String> {
     status.ok_or_else(|| {
         "choose running, waiting, failing, stuck, completed, failed or cancelled".into()
     })
+}
+
+fn parse_time(text: &str) -> std::result::Result<Millis, String> {
+    let time = chrono::DateTime::parse_from_rfc3339(text);
+    let remedy = "give a date, a time and an offset, as in 2027-03-01T00:00:00Z";
+    time.map(|time| time.timestamp_millis()).map_err(|error| format!("{error}: {remedy}"))
 }
 
 fn parse_json(text: &str) -> std::result::Result<Value, String> {

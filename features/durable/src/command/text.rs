@@ -19,11 +19,11 @@ pub(super) fn overview(overview: &Overview) -> String {
         text += &format!("messages waiting for {}: {count}\n", printable(kind));
     }
     for schedule in &overview.schedules {
-        text += &format!(
-            "schedule {}: next {}\n",
-            printable(&schedule.name),
-            relative(schedule.next_ms)
-        );
+        let next = match schedule.is_paused {
+            true => "paused".to_owned(),
+            false => format!("next {}", relative(schedule.next_ms)),
+        };
+        text += &format!("schedule {}: {next}\n", printable(&schedule.name));
     }
     for incident in &overview.incidents {
         let (cause, times) = (&incident.cause, incident.times);
@@ -103,7 +103,8 @@ fn summaries(actors: &[Summary]) -> String {
 
 fn step(step: &StepReport) -> [String; 5] {
     let error = step.error.as_ref().map(|error| format!("error: {}", printable(error)));
-    let result = step.output.as_ref().map(value).or(error).unwrap_or_default();
+    let arguments = step.arguments.as_ref().map(|text| format!("arguments: {}", printable(text)));
+    let result = step.output.as_ref().map(value).or(error).or(arguments).unwrap_or_default();
     let result =
         step.chosen.iter().fold(result, |result, chosen| format!("choice {chosen}: {result}"));
     [

@@ -1,4 +1,6 @@
 //! The stored answers to requests with an idempotency key. The names of fields are part of the format.
+//!
+//! Invariant **DAN-1**: the answer to a step does not expire while that step is open.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -61,6 +63,24 @@ impl Answers {
         self.0.insert(key, stored);
         Ok(())
     }
+}
+
+/// Returns the statement that lets the answer to a step expire, for the commit that ends the step (DAN-1). It stays
+/// for a while, since an earlier attempt may still be on its way.
+#[cfg(feature = "python")]
+pub(crate) fn release(
+    runtime: &Runtime,
+    entity: &crate::codec::Name,
+    key: &str,
+) -> crate::store::Statement {
+    const LINGER: Duration = Duration::from_hours(24);
+    sql!(
+        "UPDATE mobula_answer SET expires_at = $4 WHERE kind = $1 AND name = $2 AND request = $3",
+        &*entity.kind,
+        &*entity.name,
+        key,
+        runtime.clock.after(LINGER),
+    )
 }
 
 pub(crate) async fn delete_expired(runtime: &Runtime) {

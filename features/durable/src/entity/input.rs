@@ -57,6 +57,9 @@ impl<M: Protocol> Protocol for Input<M> {
 pub(crate) struct Request {
     pub(super) message: ByteBuf,
     pub(super) id: Option<RequestId>,
+    /// It comes from the step of a workflow, which says when its answer may expire.
+    #[serde(default)]
+    pub(super) is_of_step: bool,
 }
 
 impl Request {
@@ -67,7 +70,12 @@ impl Request {
         let message = detached::request(message, encode);
         let message = message.map_err(|error| EntityError::Invalid(error.to_string()))?;
         let id = key.map(|key| key.identify(&message)).transpose().map_err(EntityError::Invalid)?;
-        Ok(Self { message, id })
+        Ok(Self { message, id, is_of_step: false })
+    }
+
+    #[cfg(feature = "python")]
+    pub(crate) fn of_step(self) -> Self {
+        Self { is_of_step: true, ..self }
     }
 
     #[cfg(feature = "python")]

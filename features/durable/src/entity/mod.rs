@@ -5,6 +5,7 @@ pub(crate) mod client;
 pub(crate) mod events;
 mod fields;
 pub(crate) mod input;
+pub(crate) mod rehearsal;
 mod retries;
 pub(crate) mod runner;
 pub(crate) mod state;
@@ -129,6 +130,8 @@ pub struct Tx<E: Entity> {
     pub(crate) messages: Vec<Outgoing>,
     cancelled_timers: Vec<String>,
     must_commit: bool,
+    /// Whether the message comes from the step of a workflow.
+    pub(crate) is_for_step: bool,
 }
 
 impl<E: Entity> Tx<E> {
@@ -225,7 +228,17 @@ impl<E: Entity> Tx<E> {
     fn new(me: Name, runtime: &Runtime) -> Self {
         let (clock, context) = (runtime.clock, runtime.context.clone());
         let (events, answers, messages, cancelled_timers) = Default::default();
-        Self { me, clock, context, events, answers, messages, cancelled_timers, must_commit: false }
+        Self {
+            me,
+            clock,
+            context,
+            events,
+            answers,
+            messages,
+            cancelled_timers,
+            must_commit: false,
+            is_for_step: false,
+        }
     }
 }
 

@@ -12,7 +12,7 @@
 //! - **DE-4** An item of a feed takes effect once, because its offset is committed with its events.
 
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use mobula_actors::wire::{self, detached};
@@ -32,16 +32,32 @@ use crate::error::{JournalError, catch_panic, storable};
 use crate::host::{Behaviour, stuck};
 use crate::journal::ONE_MORE_ATTEMPT;
 use crate::limits::{BATCH_MESSAGES_MAX, GROUP_BYTES, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::run::{Halt, Run, Stored};
+use crate::run::{Halt, Records, Run, Stored};
 use crate::sink;
 use crate::status::Condition;
 use crate::store::sql;
 use crate::time::Millis;
 
-pub(crate) struct Entities<E>(pub(crate) PhantomData<E>);
+/// Says why the code could not handle an entity or its stored messages, although they have been decoded.
+pub(crate) type Verify<E> =
+    fn(Records<'_>, E, Vec<<E as Entity>::Msg>) -> BoxFuture<'_, Option<String>>;
+
+pub(crate) struct Entities<E: Entity>(Verify<E>);
+
+impl<E: Entity> Entities<E> {
+    pub(crate) fn new() -> Self {
+        Self::checked_by(|_, _, _| Box::pin(async { None }))
+    }
+
+    pub(crate) fn checked_by(verify: Verify<E>) -> Self {
+        Self(verify)
+    }
+}
 
 impl<E: Entity> Behaviour for Entities<E> {
     type Msg = Input<E::Msg>;
+
+    const IS_ENTITY: bool = true;
 
     fn serve<'a>(
         &'a self,
@@ -66,8 +82,27 @@ impl<E: Entity> Behaviour for Entities<E> {
         })
     }
 
+    fn verify<'a>(
+        &'a self,
+        records: Records<'a>,
+        messages: Vec<Vec<u8>>,
+    ) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let state = match State::<E>::load(records).await {
+                Ok(state) => state,
+                Err(Halt::Stuck(reason)) => return reason.lines().next().map(str::to_owned),
+                // It has changed while it was read.
+                Err(_) => return None,
+            };
+            match messages.iter().map(|message| decode(message)).collect() {
+                Ok(messages) => self.0(records, state.entity, messages).await,
+                Err(error) => Some(format!("a stored message or timer is {error}")),
+            }
+        })
+    }
+
     #[cfg(feature = "test-util")]
-    fn stored_state<'a>(&self, records: crate::run::Records<'a>) -> BoxFuture<'a, Option<Vec<u8>>> {
+    fn stored_state<'a>(&self, records: Records<'a>) -> BoxFuture<'a, Option<Vec<u8>>> {
         Box::pin(async move {
             crate::codec::encode_unbounded(&State::<E>::load(records).await.ok()?.entity).ok()
         })
@@ -195,7 +230,7 @@ impl<E: Entity> ActiveEntity<'_, E> {
         for _ in 0..BATCH_MESSAGES_MAX {
             match first.take().or_else(|| inbox.try_next()) {
                 Some(Input::Message(message)) => {
-                    if let Err(fault) = self.handle(message, None).await? {
+                    if let Err(fault) = self.handle(message, None, false).await? {
                         self.log_failure(&fault);
                     }
                 }
@@ -224,7 +259,7 @@ impl<E: Entity> ActiveEntity<'_, E> {
     /// instead.
     async fn handle_request(
         &mut self,
-        Request { message, id }: Request,
+        Request { message, id, is_of_step }: Request,
     ) -> Result<Result<ByteBuf, EntityError>, Halt> {
         let unanswered = CallError::Unknown(Lost::Dropped).into();
         if let Some(id) = &id {
@@ -243,11 +278,15 @@ impl<E: Entity> ActiveEntity<'_, E> {
             }
         }
         let answer = match detached::receive(|| decode(&message)) {
-            (Ok(message), pending) => match self.handle(message, pending).await? {
+            (Ok(message), pending) => match self.handle(message, pending, is_of_step).await? {
                 Ok(answer) => answer,
                 Err(fault) => {
-                    self.log_failure(&fault);
-                    return Ok(Err(EntityError::Failed(storable(&fault.to_string()))));
+                    // For a step, Python's record of the exception follows the text.
+                    let fault = fault.to_string();
+                    let end = fault.find('\0').filter(|_| is_of_step).unwrap_or(fault.len());
+                    let (text, record) = fault.split_at(end);
+                    self.log_failure(&Fault::new(text));
+                    return Ok(Err(EntityError::Failed(storable(text) + record)));
                 }
             },
             (Err(error), _) => {
@@ -256,7 +295,8 @@ impl<E: Entity> ActiveEntity<'_, E> {
             }
         };
         if let Some(id) = id {
-            self.batch.stored_answers.stage(self.run, id, answer.clone(), E::KEEP_ANSWERS)?;
+            let keep = if is_of_step { Duration::MAX } else { E::KEEP_ANSWERS };
+            self.batch.stored_answers.stage(self.run, id, answer.clone(), keep)?;
         }
         Ok(answer.ok_or(unanswered))
     }
@@ -339,19 +379,24 @@ impl<E: Entity> ActiveEntity<'_, E> {
 
     async fn handle_decoded(&mut self, message: Result<E::Msg, JournalError>) -> Handled {
         match message {
-            Ok(message) => self.handle(message, None).await,
+            Ok(message) => self.handle(message, None, false).await,
             Err(error) => Ok(Err(error.into())),
         }
     }
 
     /// Runs the handler, applies its events, and adds its effects to the batch if all went well
     /// (DE-2).
-    async fn handle(&mut self, message: E::Msg, pending: Option<detached::Answer>) -> Handled {
-        let HandlerOutput { mut tx, encoded_events, bytes } = match self.run_handler(message).await
-        {
-            Ok(handled) => handled,
-            Err(fault) => return Ok(Err(fault)),
-        };
+    async fn handle(
+        &mut self,
+        message: E::Msg,
+        pending: Option<detached::Answer>,
+        is_of_step: bool,
+    ) -> Handled {
+        let HandlerOutput { mut tx, encoded_events, bytes } =
+            match self.run_handler(message, is_of_step).await {
+                Ok(handled) => handled,
+                Err(fault) => return Ok(Err(fault)),
+            };
         let answer = match pending.map_or(Ok(None), take_answer) {
             Ok(answer) => answer,
             Err(fault) => return Ok(Err(fault)),
@@ -371,8 +416,13 @@ impl<E: Entity> ActiveEntity<'_, E> {
     }
 
     /// Runs the handler and checks that its transaction can be stored. The batch does not change yet.
-    async fn run_handler(&mut self, message: E::Msg) -> Result<HandlerOutput<E>, Fault> {
+    async fn run_handler(
+        &mut self,
+        message: E::Msg,
+        is_of_step: bool,
+    ) -> Result<HandlerOutput<E>, Fault> {
         let mut tx = Tx::new(self.run.name.clone(), &self.run.runtime);
+        tx.is_for_step = is_of_step;
         catch_panic(self.state.entity.handle(message, &mut tx)).await.map_err(Fault::new)??;
         let encoded = tx.events.iter().map(encode).collect::<Result<Vec<_>, _>>()?;
         let sent = tx.messages.iter().map(|message| message.content.len());

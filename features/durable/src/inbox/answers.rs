@@ -2,6 +2,7 @@
 
 use serde_bytes::ByteBuf;
 
+use super::hostless::store;
 use super::questions::{Filter, Question};
 use super::{SignalOutcome, Wait, WaitOn, WorkflowInfo, WorkflowPage};
 use crate::codec::{Name, decode, encode_unbounded};
@@ -47,6 +48,16 @@ impl Question {
                 runtime.wake(workflow);
                 encode_unbounded(&())
             }
+            Self::HasKind(kind) => {
+                let any = sql!(
+                    "SELECT id FROM mobula_actor WHERE kind = $1 AND status <> 'idle' LIMIT 1",
+                    kind
+                );
+                encode_unbounded(&!journal.store.read(any).await?.is_empty())
+            }
+            Self::Store(workflow, command) => encode_unbounded(
+                &store(runtime, workflow, command.received_at(runtime.clock.now())).await?,
+            ),
         };
         Ok(answer?.into())
     }
@@ -117,7 +128,7 @@ impl Journal {
     }
 
     /// Returns the workflow with this id, under the version of its kind with which it was started.
-    async fn find(&self, workflow: Name) -> Result<Name, WorkflowError> {
+    pub(super) async fn find(&self, workflow: Name) -> Result<Name, WorkflowError> {
         let Name { kind, name } = &workflow;
         let exact =
             "SELECT id FROM mobula_actor WHERE kind = $1 AND name = $2 AND status <> 'idle'";

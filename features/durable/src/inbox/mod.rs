@@ -4,6 +4,7 @@
 //! A node with the journal answers from there, so no workflow is loaded or replayed for it.
 
 mod answers;
+mod hostless;
 mod questions;
 
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use mobula_actors::{CallError, Why};
-use mobula_node::{Node, Standing, WeakNode};
+use mobula_node::{Member, Node, Standing, WeakNode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -13,12 +13,13 @@ use super::WorkflowPage;
 use crate::codec::{Name, decode, encode_unbounded};
 use crate::limits::{BACKOFF_MIN, PAGE_WORKFLOWS_MAX, REQUEST_TIMEOUT};
 use crate::log::Log;
+use crate::runtime::is_hosted;
 use crate::service::Durable;
 use crate::service::protocol::{DurableMsg, Request};
 use crate::status::Status;
 use crate::workflow::flow::Workflow;
 use crate::workflow::format::Funds;
-use crate::workflow::protocol::WorkflowError;
+use crate::workflow::protocol::{SentCommand, WorkflowError};
 use crate::workflow::versions::unversioned;
 
 /// Selects workflows from any node of a cluster, and reads them page by page.
@@ -67,6 +68,10 @@ pub(crate) enum Question {
     SignalOutcome(Name, String),
     /// Stores an addition to the budget.
     Fund(Name, Funds),
+    /// Whether the journal has a workflow of this kind.
+    HasKind(String),
+    /// Stores a start or a signal for a kind that no node hosts at the moment.
+    Store(Name, SentCommand),
 }
 
 #[derive(Clone)]
@@ -118,6 +123,15 @@ impl fmt::Debug for WorkflowList {
 }
 
 impl Asker {
+    /// Whether no node hosts a kind that has had a host before, while another node has the journal. A misspelt kind
+    /// has never had one.
+    pub(crate) async fn has_lost_host(&self, kind: &str) -> bool {
+        let has_journal = |member: &Member| Log::is_on(member) && member.standing != Standing::Gone;
+        let may_be = |node: Node| !is_hosted(&node, kind) && node.members().iter().any(has_journal);
+        self.0.upgrade().is_some_and(may_be)
+            && self.ask(&Question::HasKind(kind.to_owned())).await == Ok(true)
+    }
+
     pub(crate) async fn ask<T: DeserializeOwned>(
         &self,
         question: &Question,

@@ -17,7 +17,7 @@ use crate::entity::input::EntityError;
 use crate::error::JournalError;
 use crate::inbox::{Filter, WorkflowList};
 use crate::runtime::is_hosted;
-use crate::schedule::Schedule;
+use crate::schedule::{Change, Overlap, Schedule};
 use crate::service::DurableNode;
 use crate::workflow::client::Client;
 use crate::workflow::format::Amounts;
@@ -36,23 +36,50 @@ struct Request {
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Action {
-    Start { input: String, budget: Amounts },
-    Signal { name: String, value: String, key: Option<String> },
+    Start {
+        input: String,
+        budget: Amounts,
+    },
+    Signal {
+        name: String,
+        value: String,
+        key: Option<String>,
+    },
     Cancel,
     Status,
     Result,
-    Read { after: u64 },
-    Schedule { pattern: String, zone: String, input: String, budget: Amounts },
+    Read {
+        after: u64,
+    },
+    Schedule {
+        pattern: String,
+        zone: String,
+        input: String,
+        budget: Amounts,
+        #[serde(default)]
+        overlap: Overlap,
+    },
     Unschedule,
-    Call { method: String, arguments: String, key: Option<String> },
+    ChangeSchedule(Change),
+    Call {
+        method: String,
+        arguments: String,
+        key: Option<String>,
+    },
     Change(String),
     Scan(String),
     Clear,
     Info,
     Published(String),
     SignalOutcome(String),
-    AddBudget { amounts: Amounts, key: Option<String> },
-    List { filter: Filter, from: u64 },
+    AddBudget {
+        amounts: Amounts,
+        key: Option<String>,
+    },
+    List {
+        filter: Filter,
+        from: u64,
+    },
 }
 
 /// Why a request has no value. Python raises the exception that belongs to the status.
@@ -80,11 +107,15 @@ pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String
 async fn carry_out(node: &Node, request: Request) -> Result<Value, Refusal> {
     let receiver = Name::checked(&request.kind, &request.id)?;
     let Name { kind, name } = &receiver;
-    // These are answered from the journal, whatever the nodes host.
-    if !matches!(request.action, Action::List { .. } | Action::Info | Action::Published(_)) {
-        check_hosted(node, kind)?;
-    }
     let (workflow, map) = (|| Client::new(node, kind, name), || EntityRef::<Map>::new(node, name));
+    if let Err(unhosted) = check_hosted(node, kind) {
+        // The journal is enough for these.
+        match request.action {
+            Action::List { .. } | Action::Info | Action::Published(_) => {}
+            Action::Start { .. } | Action::Signal { .. } if workflow().has_lost_host().await => {}
+            _ => return Err(unhosted.into()),
+        }
+    }
     Ok(match request.action {
         Action::Start { input, budget } => {
             json!(workflow().start(bytes(&input)?, budget).await?.map(text))
@@ -99,12 +130,13 @@ async fn carry_out(node: &Node, request: Request) -> Result<Value, Refusal> {
         }
         Action::Result => text(workflow().result().await?),
         Action::Read { after } => text(encode_unbounded(&workflow().read(after).await?)?),
-        Action::Schedule { pattern, zone, input, budget } => {
-            let schedule = Schedule::new(node, name).zone(&zone);
+        Action::Schedule { pattern, zone, input, budget, overlap } => {
+            let schedule = Schedule::new(node, name).zone(&zone).overlap(overlap);
             let schedule = budget.iter().fold(schedule, |it, (unit, most)| it.budget(unit, *most));
             json!(schedule.set_encoded(kind, &pattern, bytes(&input)?).await?)
         }
         Action::Unschedule => json!(Schedule::new(node, name).remove().await?),
+        Action::ChangeSchedule(change) => json!(Schedule::new(node, name).change(change).await?),
         Action::Call { method, arguments, key } => {
             let invocation = Invocation { method, arguments: bytes(&arguments)? };
             let request = entities::request_for(invocation, key.map(Into::into))?;

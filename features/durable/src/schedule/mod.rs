@@ -1,33 +1,30 @@
 //! Schedules, which start workflows at the times of a cron pattern. Each is an entity with a timer.
 
+mod operating;
+mod scheduler;
 mod times;
 
 use std::time::SystemTime;
 
-use mobula_actors::{Fault, Reply, protocol};
 use mobula_node::{Node, WeakNode};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use self::times::Times;
-use crate::codec::{Name, encode, encode_unbounded};
+pub(crate) use self::operating::planned_kinds;
+pub(crate) use self::scheduler::{Change, Scheduler};
+use self::scheduler::{Plan, SchedulerMsg};
+use crate::codec::{Name, encode};
 use crate::entity::client::EntityRef;
 use crate::entity::input::EntityError;
-use crate::entity::{Entity, Tx};
-use crate::error::JournalError;
-use crate::journal::{Journal, Outgoing};
 use crate::runtime::{SCHEDULE_KIND, is_hosted};
-use crate::store::sql;
-use crate::time::{Millis, duration};
+use crate::time::{Millis, duration, millis};
 use crate::workflow::flow::Workflow;
-use crate::workflow::format::{Amounts, Command, Start};
-
-const TIMER: &str = "next";
+use crate::workflow::format::Amounts;
 
 /// A handle of the schedule with a name, which starts a workflow at the times of a cron pattern.
 ///
 /// Each run has the id `NAME/TIME`, such as `nightly/2027-03-01T02:00:00Z`, and starts once. After an outage
-/// only the latest missed time runs, and runs may overlap. A schedule is stored until it is removed. Some node
+/// only the latest missed time runs, and runs may [overlap](Self::overlap). A schedule is stored until it is removed. Some node
 /// needs [`Durable::schedules`](crate::Durable::schedules).
 ///
 /// # Examples
@@ -46,6 +43,21 @@ pub struct Schedule {
     entity: EntityRef<Scheduler>,
     zone: String,
     budget: Amounts,
+    overlap: Overlap,
+}
+
+/// What a [`Schedule`] does at a time at which one of its runs is still open.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Overlap {
+    /// It starts the next run beside that one.
+    #[default]
+    Allow,
+    /// It leaves this time out.
+    Skip,
+    /// It starts one run, for the latest time, within 10 s after the open one has ended.
+    Wait,
 }
 
 impl Schedule {
@@ -57,7 +69,14 @@ impl Schedule {
     #[track_caller]
     pub fn new(node: &Node, name: &str) -> Self {
         let (entity, zone, budget) = (EntityRef::new(node, name), "UTC".into(), Amounts::new());
-        Self { node: node.downgrade(), name: name.to_owned(), entity, zone, budget }
+        Self {
+            node: node.downgrade(),
+            name: name.to_owned(),
+            entity,
+            zone,
+            budget,
+            overlap: Overlap::Allow,
+        }
     }
 
     /// Sets the time zone of the pattern, by its IANA name (default UTC). A fixed time that summer time skips
@@ -72,6 +91,13 @@ impl Schedule {
     pub fn budget(mut self, unit: &str, amount: u64) -> Self {
         self.budget.insert(unit.to_owned(), amount);
         self
+    }
+
+    /// Chooses what happens if a run is still open at the next time (default [`Overlap::Allow`]). One that is
+    /// stuck counts as open.
+    #[must_use]
+    pub fn overlap(self, overlap: Overlap) -> Self {
+        Self { overlap, ..self }
     }
 
     /// Stores the schedule in place of an earlier one, and returns its next time. Setting the same again
@@ -98,6 +124,42 @@ impl Schedule {
         self.entity.query(SchedulerMsg::Unset).await
     }
 
+    /// Starts no further runs until it is [resumed](Self::resume), even if it is set again.
+    ///
+    /// # Errors
+    /// Fails if the schedule does not exist, or if no node hosts schedules.
+    pub async fn pause(&self) -> Result<(), EntityError> {
+        self.change(Change::Pause).await
+    }
+
+    /// Ends a pause. The times that have passed meanwhile run only with a [backfill](Self::backfill).
+    ///
+    /// # Errors
+    /// As for [`pause`](Self::pause).
+    pub async fn resume(&self) -> Result<(), EntityError> {
+        self.change(Change::Resume).await
+    }
+
+    /// Starts a run for each of its past times from `from` up to `to`, unless the journal still has that run. If runs
+    /// must not overlap, they go one after the other.
+    ///
+    /// # Errors
+    /// As for [`pause`](Self::pause), and if the range has no past time of the schedule or more than 10,000.
+    pub async fn backfill(&self, from: SystemTime, to: SystemTime) -> Result<(), EntityError> {
+        let unix_ms = |time: SystemTime| {
+            millis(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
+        };
+        self.change(Change::Backfill { from: unix_ms(from), to: unix_ms(to) }).await
+    }
+
+    pub(crate) async fn change(&self, change: Change) -> Result<(), EntityError> {
+        self.check_hosted()?;
+        self.entity
+            .query(|reply| SchedulerMsg::Ask(change, reply))
+            .await?
+            .map_err(EntityError::Invalid)
+    }
+
     pub(crate) async fn set_encoded(
         &self,
         kind: &str,
@@ -107,7 +169,8 @@ impl Schedule {
         Name::checked(kind, &times::id(&self.name, 0)).map_err(invalid)?;
         self.check_hosted()?;
         let (pattern, zone, budget) = (pattern.to_owned(), self.zone.clone(), self.budget.clone());
-        let plan = Plan { pattern, zone, kind: kind.to_owned(), input, budget };
+        let plan =
+            Plan { pattern, zone, kind: kind.to_owned(), input, budget, overlap: self.overlap };
         self.entity
             .query(|reply| SchedulerMsg::Set(plan, reply))
             .await?
@@ -120,131 +183,6 @@ impl Schedule {
             false => Err(invalid("no node hosts schedules: add `Durable::schedules` to one")),
         }
     }
-}
-
-impl Journal {
-    /// Removes a [`Schedule`]. The workflows that it has started go on.
-    ///
-    /// # Errors
-    /// Fails if there is no such schedule.
-    pub async fn unschedule(&self, name: &str) -> Result<(), JournalError> {
-        let timer = "SELECT id FROM mobula_message WHERE kind = $1 AND name = $2 AND timer <> ''";
-        if self.store.read(sql!(timer, SCHEDULE_KIND, name)).await?.is_empty() {
-            let why = format!("no schedule has the name {name:?}; `mobula flows` lists them");
-            return Err(JournalError::Invalid(why));
-        }
-        let remove = encode_unbounded(&SchedulerMsg::Remove)?;
-        let message = Outgoing::now(Name::new(SCHEDULE_KIND, name), remove);
-        self.intervene(vec![self.insert(&message)]).await.map(drop)
-    }
-}
-
-/// The entity of one schedule. The names of its fields, events and messages are part of the format.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Scheduler {
-    plan: Option<Plan>,
-    due: Millis,
-}
-
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Plan {
-    pattern: String,
-    zone: String,
-    kind: String,
-    input: ByteBuf,
-    budget: Amounts,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) enum SchedulerMsg {
-    Set(Plan, Reply<Result<Millis, String>>),
-    Unset(Reply<bool>),
-    Remove,
-    Due,
-}
-protocol!(SchedulerMsg = "mobula.schedule/1", cold);
-
-#[derive(Serialize, Deserialize)]
-pub(crate) enum SchedulerEvent {
-    Planned(Option<Plan>),
-    Due(Millis),
-}
-
-impl Entity for Scheduler {
-    const KIND: &'static str = SCHEDULE_KIND;
-    type Msg = SchedulerMsg;
-    type Event = SchedulerEvent;
-
-    fn apply(&mut self, event: SchedulerEvent) {
-        match event {
-            SchedulerEvent::Planned(plan) => self.plan = plan,
-            SchedulerEvent::Due(at) => self.due = at,
-        }
-    }
-
-    async fn handle(&self, message: SchedulerMsg, tx: &mut Tx<Self>) -> Result<(), Fault> {
-        match message {
-            SchedulerMsg::Set(plan, reply) => {
-                let due = self.due_with(&plan, tx.clock.now());
-                if let Ok(due) = due
-                    && self.plan.as_ref() != Some(&plan)
-                {
-                    tx.persist(SchedulerEvent::Planned(Some(plan)));
-                    wake_at(due, tx)?;
-                }
-                tx.reply(reply, due);
-            }
-            SchedulerMsg::Unset(reply) => {
-                tx.reply(reply, self.plan.is_some());
-                self.remove(tx)?;
-            }
-            SchedulerMsg::Remove => self.remove(tx)?,
-            SchedulerMsg::Due => self.start_run(tx)?,
-        }
-        Ok(())
-    }
-}
-
-impl Scheduler {
-    /// A time that was missed still counts if the times stay the same.
-    fn due_with(&self, plan: &Plan, now: Millis) -> Result<Millis, String> {
-        if self
-            .plan
-            .as_ref()
-            .is_some_and(|it| (&it.pattern, &it.zone) == (&plan.pattern, &plan.zone))
-        {
-            return Ok(self.due);
-        }
-        let next = Times::parse(&plan.pattern, &plan.zone)?.after(now);
-        next.ok_or_else(|| format!("the pattern {:?} has no further time", plan.pattern))
-    }
-
-    fn start_run(&self, tx: &mut Tx<Self>) -> Result<(), Fault> {
-        let Some(Plan { pattern, zone, kind, input, budget }) = &self.plan else { return Ok(()) };
-        let (times, now) = (Times::parse(pattern, zone).map_err(Fault::permanent)?, tx.clock.now());
-        let time = times.latest(now).unwrap_or(self.due).max(self.due);
-        let start = Command::Start(Start::new(input.clone(), budget.clone()));
-        let workflow = Name::new(kind, &times::id(tx.key(), time));
-        tx.messages.push(Outgoing::now(workflow, encode_unbounded(&start)?));
-        match times.after(time.max(now)) {
-            Some(next) => wake_at(next, tx)?,
-            None => self.remove(tx)?,
-        }
-        Ok(())
-    }
-
-    fn remove(&self, tx: &mut Tx<Self>) -> Result<(), JournalError> {
-        if self.plan.is_none() {
-            return Ok(());
-        }
-        tx.persist(SchedulerEvent::Planned(None));
-        tx.forget(TIMER)
-    }
-}
-
-fn wake_at(time: Millis, tx: &mut Tx<Scheduler>) -> Result<(), JournalError> {
-    tx.persist(SchedulerEvent::Due(time));
-    tx.remind(TIMER, duration(time - tx.clock.now()), SchedulerMsg::Due)
 }
 
 fn invalid(why: impl ToString) -> EntityError {

@@ -33,6 +33,12 @@ impl Times {
         Some(self.cron.find_previous_occurrence(&self.second(time)?, true).ok()?.timestamp_millis())
     }
 
+    /// Returns the times from `from` up to `to`.
+    pub(super) fn between(&self, from: Millis, to: Millis) -> impl Iterator<Item = Millis> {
+        std::iter::successors(self.after(from - 1), |time| self.after(*time))
+            .take_while(move |time| *time <= to)
+    }
+
     fn second(&self, time: Millis) -> Option<DateTime<Tz>> {
         self.zone.timestamp_opt(time.div_euclid(1_000), 0).single()
     }

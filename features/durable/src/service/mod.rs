@@ -7,7 +7,6 @@ mod started;
 mod status;
 
 use std::fmt;
-use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -93,7 +92,7 @@ impl Durable {
 
     /// Hosts entities of the type `E`.
     pub fn entity<E: Entity>(mut self) -> Self {
-        self.hosts.push(host(E::KIND, Entities::<E>(PhantomData)));
+        self.hosts.push(host(E::KIND, Entities::<E>::new()));
         self
     }
 
@@ -299,8 +298,9 @@ impl Extension for Durable {
     async fn tables(&self) -> Vec<StatusTable> {
         let mut tables = vec![self.snapshot().table()];
         // All nodes would list the same workflows.
-        if self.started.get().is_some_and(|started| started.directory.owns(0)) {
-            tables.extend(status::workflows(&self.journal).await.into_iter().flatten());
+        let listing = self.started.get().filter(|started| started.directory.owns(0));
+        if let Some(node) = listing.and_then(|started| started.runtime.node()) {
+            tables.extend(status::workflows(&self.journal, &node).await.into_iter().flatten());
         }
         tables
     }

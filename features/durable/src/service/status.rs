@@ -1,14 +1,15 @@
 //! What a node shows of its journal.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
-use mobula_node::{StatusTable, StatusValue};
+use mobula_node::{Node, StatusTable, StatusValue};
 use serde::{Deserialize, Serialize};
 
 use crate::inspect::Summary;
 use crate::journal::Journal;
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, is_hosted};
 use crate::status::{Status, WARNING};
 use crate::time::{Millis, duration};
 
@@ -68,13 +69,14 @@ impl DurableStatus {
 }
 
 /// Returns what `mobula flows` lists, unless the database does not answer.
-pub(super) async fn workflows(journal: &Journal) -> Option<Vec<StatusTable>> {
+pub(super) async fn workflows(journal: &Journal, node: &Node) -> Option<Vec<StatusTable>> {
     let overview =
         tokio::time::timeout(LIST_TIMEOUT, journal.overview(LISTED_MAX)).await.ok()?.ok()?;
     let mut table =
         StatusTable::new("Workflows", ["Id", "Kind", "Status", "Reason", "Remedy", "Since"]);
     for Summary { id, kind, status, reason, remedy, since_ms, .. } in overview.actors {
-        let needs_attention = status <= Status::Failing || reason.contains(WARNING);
+        let needs_attention =
+            status <= Status::Failing || (status <= Status::Running && reason.contains(WARNING));
         let reason = if needs_attention { StatusValue::Warning(reason) } else { reason.into() };
         let since = since_ms.map(time).into();
         let remedy = remedy.unwrap_or_default().into();
@@ -82,9 +84,27 @@ pub(super) async fn workflows(journal: &Journal) -> Option<Vec<StatusTable>> {
     }
     let mut schedules = StatusTable::new("Schedules of workflows", ["Name", "Next run"]);
     for schedule in &overview.schedules {
-        schedules.push([schedule.name.as_str().into(), time(schedule.next_ms)]);
+        let next = if schedule.is_paused { "paused".into() } else { time(schedule.next_ms) };
+        schedules.push([schedule.name.as_str().into(), next]);
     }
-    Some([table].into_iter().chain((!overview.schedules.is_empty()).then_some(schedules)).collect())
+    let mut tables = vec![table];
+    tables.extend((!overview.schedules.is_empty()).then_some(schedules));
+    tables.extend(without_host(&overview.backlog, node));
+    Some(tables)
+}
+
+/// Lists the kinds for which starts, messages or timers are due, and which no node hosts.
+fn without_host(backlog: &BTreeMap<String, i64>, node: &Node) -> Option<StatusTable> {
+    let mut kinds = backlog.iter().filter(|(kind, _)| !is_hosted(node, kind)).peekable();
+    kinds.peek()?;
+    let mut table = StatusTable::new("Work without a host", ["Kind", "Reason", "Remedy"]);
+    for (kind, count) in kinds {
+        let reason =
+            format!("no node hosts it, and {count} of its starts, messages or timers are due");
+        let remedy = "host it again, or change the schedules and programs that name it";
+        table.push([kind.as_str().into(), StatusValue::Warning(reason), remedy.into()]);
+    }
+    Some(table)
 }
 
 pub(super) fn time(time: Millis) -> StatusValue {

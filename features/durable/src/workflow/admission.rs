@@ -12,9 +12,9 @@ use crate::status::{Condition, Status};
 impl Step<'_> {
     /// Returns once the next attempt may begin, or the step is cancelled.
     pub(super) async fn await_admission(&self, queue: &Queue) {
-        let Self { execution, number: step, site, options } = *self;
+        let Self { execution, number: step, site, .. } = *self;
         execution.until(|state| (!state.is_halted()).then_some(())).await;
-        if options.is_cancelled(&execution.state().history) {
+        if self.is_cancelled(&execution.state().history) {
             return;
         }
         if !execution.state().history.places.contains_key(&step) {
@@ -23,7 +23,7 @@ impl Step<'_> {
         let reason = format!("{site}, for its turn in the queue {:?}", queue.name);
         let has_its_turn = |history: &History| {
             let is_admitted = history.places.get(&step).is_some_and(|place| place.is_admitted);
-            (is_admitted || options.is_cancelled(history)).then_some(())
+            (is_admitted || self.is_cancelled(history)).then_some(())
         };
         execution
             .wait(step, |_| Condition::new(Status::Waiting, &reason, None), has_its_turn)

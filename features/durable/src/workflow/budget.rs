@@ -20,7 +20,7 @@ impl Step<'_> {
 
     /// Says what the budget lacks, if the step waits for that.
     pub(super) fn shortage(&self, history: &History) -> Option<String> {
-        let waits = self.options.wait_for_budget && !self.options.is_cancelled(history);
+        let waits = self.options.wait_for_budget && !self.is_cancelled(history);
         waits.then(|| history.afford(&self.options.reserve).err())?.map(|error| error.to_string())
     }
 }

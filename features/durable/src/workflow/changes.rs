@@ -7,6 +7,7 @@ use super::execution::Execution;
 use super::flow::Flow;
 use super::format::StepError;
 use crate::codec::encode_unbounded;
+use crate::inspect::json;
 
 impl Flow {
     /// Lets the code gain or lose steps without a new version. It is false for workflows that had passed
@@ -24,7 +25,8 @@ impl Flow {
     /// ```
     pub fn patched(&mut self, name: &str) -> bool {
         let (mut state, step) = (self.execution.state(), self.steps + 1);
-        if state.history.patches.contains(name) {
+        if state.history.patches.contains_key(name) {
+            state.known_patches.insert(name.to_owned());
             return true;
         }
         if self.unpatched.contains(name) || state.history.steps.contains_key(&step) {
@@ -62,7 +64,8 @@ impl Flow {
 
     /// States what the next step depends on, since a closure cannot be compared. A hash of it is recorded. If a
     /// replay gives another, the workflow gets a warning, or is stuck if it is [strict](crate::Workflow::STRICT).
-    /// The value must be serialized alike each time, which a `HashMap` or a `HashSet` is not.
+    /// The value must be serialized alike each time, which a `HashMap` or a `HashSet` is not. If the step is ever in
+    /// doubt, the value itself is recorded, for `mobula flows show`.
     ///
     /// # Examples
     /// ```
@@ -77,6 +80,7 @@ impl Flow {
                 let mut hash = [0; 8];
                 blake3::Hasher::new().update(&encoded).finalize_xof().fill(&mut hash);
                 self.options.arguments = Some(u64::from_le_bytes(hash));
+                self.options.shown_arguments = Some(json(&encoded).to_string());
             }
             Err(error) => self.execution.warn(&format!("arguments are not compared: {error}")),
         }

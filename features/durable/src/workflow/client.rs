@@ -148,7 +148,7 @@ impl<W: Workflow> WorkflowRef<W> {
 
     /// Cancels the workflow and its children. Running steps are dropped; they and all later ones fail
     /// with [`StepError::Cancelled`](crate::StepError::Cancelled). A [`once`](crate::Flow::once) step that has begun runs to its end,
-    /// and if it is in doubt, it stays so.
+    /// and if it is in doubt, it stays so. The workflow ends as cancelled if it returns that error, and as failed with any other.
     ///
     /// # Errors
     /// Fails if the workflow does not exist, or if no host answers.
@@ -251,6 +251,9 @@ impl Client {
         budget: Amounts,
     ) -> Result<Option<ByteBuf>, WorkflowError> {
         let start = Start::new(input, budget);
+        if self.has_lost_host().await {
+            return self.store(SentCommand::Start(start)).await;
+        }
         let started = request::call(&self.actor, |reply| FlowMsg::Start(start.clone(), reply));
         started.await.map_err(WorkflowError::Call)?
     }
@@ -295,7 +298,11 @@ impl Client {
             }
             None => unique_id(),
         };
-        self.command(SentCommand::Signal(SentSignal { id, name: name.to_owned(), value })).await
+        let signal = SentCommand::Signal(SentSignal { id, name: name.to_owned(), value });
+        if self.has_lost_host().await {
+            return self.store(signal).await.map(drop);
+        }
+        self.command(signal).await
     }
 
     pub(crate) async fn status(&self) -> Result<WorkflowStatus<ByteBuf>, WorkflowError> {
@@ -359,6 +366,14 @@ impl Client {
             output.extend_from_slice(&part);
         }
         Ok(output)
+    }
+
+    pub(crate) async fn has_lost_host(&self) -> bool {
+        self.asker.has_lost_host(&self.name.kind).await
+    }
+
+    async fn store(&self, command: SentCommand) -> Result<Option<ByteBuf>, WorkflowError> {
+        self.asker.ask(&Question::Store(self.name.clone(), command)).await
     }
 
     async fn command(&self, command: SentCommand) -> Result<(), WorkflowError> {

@@ -348,6 +348,7 @@ impl WorkflowDriver<'_> {
             self.run.send(Outgoing::now(to, encode_unbounded(&command)?));
         }
         state.messages.drain(..).for_each(|message| self.run.send(message));
+        state.statements.drain(..).for_each(|statement| self.run.stage(statement));
         state.asks.drain(..).for_each(|(_, ask)| self.run.send(ask));
         self.run.set_condition(state.condition(self.workflows.keep));
         Ok(std::mem::take(&mut state.unsaved))
@@ -365,7 +366,7 @@ impl WorkflowDriver<'_> {
         if is_stuck && state.history.cancelled && state.history.end.is_none() {
             state.pass_cancellation_on();
             drop(state);
-            self.execution.end(Err(StepError::Cancelled));
+            self.execution.conclude(Err(StepError::Cancelled), None);
         }
     }
 

@@ -26,11 +26,11 @@ use super::options::Options;
 use super::published::Published;
 use super::settlement::Proposal;
 use crate::codec::{Name, decode};
-use crate::error::storable;
 use crate::journal::Outgoing;
 use crate::limits::STEPS_MAX;
 use crate::runtime::Runtime;
 use crate::status::{Condition, REFUSED_SIGNAL, Status};
+use crate::store::Statement;
 use crate::time::{Millis, millis};
 
 pub(super) struct Execution {
@@ -53,6 +53,8 @@ pub(super) struct State {
     pub(super) messages: Vec<Outgoing>,
     /// The unsaved requests for places in queues, with their tickets.
     pub(super) asks: Vec<(String, Outgoing)>,
+    /// Further statements of the next commit.
+    pub(super) statements: Vec<Statement>,
     /// How often the driver has saved this state. The code waits for a commit by watching it.
     pub(super) commits: u64,
     /// The number of attempts under way.
@@ -79,6 +81,8 @@ pub(super) struct State {
     has_cancelled_the_rest: bool,
     /// The patches that are recorded with the next step, since they mean nothing without it.
     pub(super) new_patches: BTreeSet<String>,
+    /// The patches of the history that this run of the code has asked for.
+    pub(super) known_patches: BTreeSet<String>,
     /// Whether the workflow has to leave this node once its running attempts have ended.
     pub(super) evicted: bool,
     /// The code waits until the driver has read the stored messages once more.
@@ -91,7 +95,7 @@ pub(super) struct State {
     pub(super) is_strict: bool,
     /// Whether the code only replays the history for a check, and what it has found to differ there.
     pub(super) is_rehearsal: bool,
-    pub(super) new_differences: Vec<String>,
+    pub(super) differences: Vec<String>,
     pub(super) proposal: Option<Proposal>,
     /// The values that the code has published since it last waited.
     pub(super) publishing: Published,
@@ -285,9 +289,7 @@ impl Execution {
         match known {
             Some((was, at)) if (was.operation, &was.name) == (site.operation, &site.name) => {
                 if was.arguments.zip(site.arguments).is_some_and(|(was, is)| was != is) {
-                    let difference = format!("step {step}, {was}, has other arguments than in its first run");
-                    let remedy = "take what varies from a step or from `flow`, or deploy the code that began it";
-                    Box::pin(self.differs(&difference, remedy)).await;
+                    Box::pin(self.arguments_differ(step, &was)).await;
                 }
                 at
             }
@@ -310,6 +312,26 @@ impl Execution {
                 at
             }
         }
+    }
+
+    /// Code that lacks a patch of the history has either dropped its old branch, or is the old code after a rollback.
+    /// Arguments that have never differed before show that it is the latter.
+    async fn arguments_differ(&self, step: u32, site: &Site) {
+        let difference = format!("step {step}, {site}, has other arguments than in its first run");
+        let missing = {
+            let State { history, known_patches, .. } = &*self.state();
+            let mut earlier =
+                history.patches.iter().filter(|(_, next)| **next <= step).map(|(name, _)| name);
+            let missing = earlier.find(|name| !known_patches.contains(*name) && is_of_code(name));
+            missing.filter(|_| !history.warnings.contains(&difference)).cloned()
+        };
+        if let Some(patch) = missing {
+            let difference = format!("has other arguments in code without the patch {patch:?}");
+            return self.code_changed(step, difference).await;
+        }
+        let remedy =
+            "take what varies from a step or from `flow`, or deploy the code that began it";
+        self.differs(&difference, remedy).await;
     }
 
     /// Gets stuck if the history goes on after the last step that the code has reached (DX-2).
@@ -336,17 +358,19 @@ impl Execution {
         }
     }
 
-    /// Ends the workflow with what its code has returned. If the workflow was cancelled, any error
-    /// counts as the cancellation.
-    pub(super) fn conclude(&self, result: Result<ByteBuf, String>) {
-        let cancelled = self.state().history.cancelled;
-        self.end(result.map_err(|error| {
-            if cancelled { StepError::Cancelled } else { StepError::Failed(storable(&error)) }
-        }));
-    }
-
-    /// Records the end of the workflow and tells its parent.
-    pub(super) fn end(&self, result: StepResult) {
+    /// Ends the workflow with what its code has returned, and what Python has recorded about its exception. A
+    /// cancellation is clean only if no step has failed since.
+    pub(super) fn conclude(&self, result: StepResult, exception: Option<ByteBuf>) {
+        if result == Err(StepError::Cancelled) {
+            let failed = self
+                .state()
+                .history
+                .failed_after_cancellation()
+                .map(|(step, it)| (step, it.site.clone()));
+            if let Some((step, site)) = failed {
+                self.warn(&format!("step {step}, {site}, has failed after the cancellation"));
+            }
+        }
         let mut state = self.state();
         let at = self.runtime.clock.now();
         if let Some(start) = &state.history.start
@@ -362,6 +386,7 @@ impl Execution {
                 result: result.clone(),
                 spent,
                 at: Some(at),
+                exception,
             };
             state.outgoing.push((parent, ended));
         }
@@ -376,9 +401,10 @@ impl Execution {
         old.record_published();
         // What the old code has sent is committed with the first record of the new one.
         let outgoing = take(&mut old.outgoing);
-        let messages = take(&mut old.messages);
+        let (messages, statements) = (take(&mut old.messages), take(&mut old.statements));
         let (evicted, is_strict) = (old.evicted, old.is_strict);
-        let mut new = State { outgoing, messages, evicted, is_strict, ..State::default() };
+        let mut new =
+            State { outgoing, messages, statements, evicted, is_strict, ..State::default() };
         old.history.continuation(input).into_iter().for_each(|entry| new.record(entry));
         let runtime = self.runtime.clone();
         let name = self.name.clone();
@@ -389,4 +415,9 @@ impl Execution {
     pub(super) fn key(&self, step: u32) -> String {
         self.state().history.key(step)
     }
+}
+
+/// Whether the code has asked for this patch by its name. Mobula makes the others for itself.
+fn is_of_code(patch: &str) -> bool {
+    !patch.starts_with("retired ") && !patch.starts_with("mobula.")
 }

@@ -105,7 +105,8 @@ impl<'a, T: Send + 'a> IntoFuture for First<'a, T> {
     fn into_future(self) -> Self::IntoFuture {
         let Self { flow, site, options, timeout, awaited, mut outcomes } = self;
         Box::pin(async move {
-            let deadline = flow.reach(&site, &options).await.saturating_add(millis(timeout));
+            flow.reach(&site, &options).await;
+            let deadline = flow.execution.deadline(flow.steps, millis(timeout));
             let step = flow.numbered(flow.steps, &site, &options);
             let Some((position, value)) = step.wait_until(deadline, &awaited).await? else {
                 return Ok(None);

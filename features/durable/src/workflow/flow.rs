@@ -235,12 +235,13 @@ impl Flow {
         })
     }
 
-    /// Waits for `duration`. A workflow that waits for more than a few seconds uses no memory.
+    /// Waits for `duration`, which a replay cannot change. A workflow that waits for more than a few seconds uses no memory.
     #[track_caller]
     pub fn sleep(&mut self, duration: Duration) -> BoxFuture<'_, Result<(), StepError>> {
         let (site, options) = self.prepare(Operation::Sleep, "");
         Box::pin(async move {
-            let deadline = self.reach(&site, &options).await.saturating_add(millis(duration));
+            self.reach(&site, &options).await;
+            let deadline = self.execution.deadline(self.steps, millis(duration));
             self.numbered(self.steps, &site, &options).wait_until(deadline, &[]).await.map(drop)
         })
     }
@@ -255,7 +256,8 @@ impl Flow {
     ) -> BoxFuture<'_, Result<Option<T>, StepError>> {
         let (site, options) = self.prepare(Operation::Signal, name);
         Box::pin(async move {
-            let deadline = self.reach(&site, &options).await.saturating_add(millis(timeout));
+            self.reach(&site, &options).await;
+            let deadline = self.execution.deadline(self.steps, millis(timeout));
             let step = self.numbered(self.steps, &site, &options);
             let awaited = [Awaited::signal::<T>(&site.name)];
             Ok(match step.wait_until(deadline, &awaited).await? {

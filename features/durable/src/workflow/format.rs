@@ -88,7 +88,8 @@ pub(crate) enum Entry {
     Interrupted {
         step: u32,
     },
-    /// An operator has stated the output of an attempt, or has allowed another one.
+    /// An operator has stated the output of an attempt, or has allowed another one. After `Ended`, that takes back
+    /// the end.
     Settled {
         step: u32,
         output: Option<ByteBuf>,
@@ -343,6 +344,9 @@ pub(crate) enum Command {
         spent: Amounts,
         #[serde(default)]
         at: Option<Millis>,
+        /// As in [`Entry::Finished`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        exception: Option<ByteBuf>,
     },
     Settle {
         step: u32,

@@ -1,5 +1,7 @@
 //! The state of a workflow that follows from its entries. It has no clock and does no I/O.
 
+mod resumption;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_bytes::ByteBuf;
@@ -23,7 +25,8 @@ pub(crate) struct History {
     pub(crate) signals: Vec<(Arrival, Signal)>,
     signal_ids: BTreeSet<String>,
     latest_signal_ids: VecDeque<String>,
-    pub(crate) patches: BTreeSet<String>,
+    /// The patches whose new branch it has taken, with the steps that follow them.
+    pub(crate) patches: BTreeMap<String, u32>,
     /// The seeds of random values, by the step that follows them.
     pub(crate) seeds: BTreeMap<u32, String>,
     pub(crate) warnings: Vec<String>,
@@ -72,6 +75,10 @@ pub(crate) struct StepState {
     pub(crate) reached_at: Millis,
     /// The number of the entry that says so.
     reached_with: u64,
+    /// When its wait ends. Release 0.4.0 has not recorded this.
+    pub(crate) deadline: Option<Millis>,
+    /// Its arguments as text, if it has been in doubt.
+    pub(crate) shown_arguments: Option<String>,
     pub(crate) progress: Progress,
 }
 
@@ -99,6 +106,13 @@ pub(crate) struct Progress {
     settled: bool,
 }
 
+impl Progress {
+    /// Whether it has ended with an error other than a cancellation.
+    pub(crate) fn has_failed(&self) -> bool {
+        matches!(&self.result, Some(Err(error)) if *error != StepError::Cancelled)
+    }
+}
+
 impl Extend<Entry> for History {
     fn extend<I: IntoIterator<Item = Entry>>(&mut self, entries: I) {
         entries.into_iter().for_each(|entry| drop(self.apply(entry)));
@@ -117,8 +131,15 @@ impl History {
                 self.stream = Stream::continued(dropped, stream);
             }
             Entry::Reached { step, site, at } => {
-                let (reached_with, progress) = (self.length, Progress::default());
-                self.steps.insert(step, StepState { site, reached_at: at, reached_with, progress });
+                let state = StepState {
+                    site,
+                    reached_at: at,
+                    reached_with: self.length,
+                    deadline: None,
+                    shown_arguments: None,
+                    progress: Progress::default(),
+                };
+                self.steps.insert(step, state);
             }
             Entry::Signalled(signal) => {
                 self.note_signal(&signal.id);
@@ -127,7 +148,11 @@ impl History {
             Entry::Patched { name, step } => match Note::parse(&name) {
                 Some(Note::Warning(text)) => self.warnings.push(text.to_owned()),
                 Some(Note::Seed(seed)) => drop(self.seeds.insert(step, seed.to_owned())),
-                None => drop(self.patches.insert(name)),
+                Some(Note::Deadline(at)) => self.steps.get_mut(&step)?.deadline = Some(at),
+                Some(Note::Arguments(text)) => {
+                    self.steps.get_mut(&step)?.shown_arguments = Some(text.to_owned());
+                }
+                None => drop(self.patches.entry(name).or_insert(step)),
             },
             Entry::Published { name, value } => drop(self.published.insert(name, value)),
             Entry::Funded(Funds { id, amounts }) => {
@@ -149,6 +174,7 @@ impl History {
             }
             Entry::Admitted { step } => self.places.get_mut(&step)?.is_admitted = true,
             Entry::Dequeued { step } => return self.places.remove(&step),
+            Entry::Settled { output: None, .. } if self.end.is_some() => self.resume(),
             entry @ Entry::Attempted { .. } => self.apply_to_step(entry),
             entry => return self.end_attempt(entry),
         }
@@ -178,16 +204,20 @@ impl History {
     pub(crate) fn decide(&self, command: Command) -> Option<Entry> {
         match command {
             Command::Start(start) => self.start.is_none().then_some(Entry::Started(start)),
+            Command::Settle { step, attempt, output: None } if self.end.is_some() => {
+                (self.failed_step() == Ok((step, attempt)))
+                    .then_some(Entry::Settled { step, output: None })
+            }
             _ if self.start.is_none() || self.end.is_some() => None,
             Command::Signal(signal) => {
                 (!self.has_seen(&signal)).then_some(Entry::Signalled(signal))
             }
             Command::Cancel => (!self.cancelled).then_some(Entry::Cancelled),
             Command::Fund(funds) => (!self.has_funds(&funds)).then_some(Entry::Funded(funds)),
-            Command::ChildEnded { step, child, result, spent, at } => {
+            Command::ChildEnded { step, child, result, spent, at, exception } => {
                 let progress = self.progress(step);
                 (progress.open.is_some() && progress.child == Some(child))
-                    .then_some(Entry::Finished { step, result, spent, at, exception: None })
+                    .then_some(Entry::Finished { step, result, spent, at, exception })
             }
             Command::Settle { step, attempt, output } => (self.in_doubt() == Some((step, attempt)))
                 .then_some(Entry::Settled { step, output }),
@@ -283,6 +313,15 @@ impl History {
         };
         let mut earlier = self.steps.range(..step);
         earlier.find(|(_, it)| is_cancelled_later(&it.progress)).map(|(step, _)| *step)
+    }
+
+    /// Returns the first step that has failed since the cancellation.
+    pub(crate) fn failed_after_cancellation(&self) -> Option<(u32, &StepState)> {
+        let mut later = self.events.iter().skip_while(|event| **event != Event::Cancelled);
+        later.find_map(|event| {
+            let Event::Finished(step) = *event else { return None };
+            self.steps.get(&step).filter(|it| it.progress.has_failed()).map(|it| (step, it))
+        })
     }
 
     /// Checks a reservation. A workflow without any budget counts all units, and limits none.

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use mobula_actors::Fault;
+
 use super::driver::Workflows;
 use super::execution::Execution;
 use super::flow::{Flow, Workflow};
+use super::format::StepError;
 use crate::codec::{decode, encode_result};
-use crate::error::catch_panic;
+use crate::error::{catch_panic, storable};
 use crate::host::{Host, host};
 
 pub(crate) fn host_workflow<W: Workflow>() -> Arc<dyn Host> {
@@ -30,5 +33,15 @@ async fn run_code<W: Workflow>(execution: Arc<Execution>) {
     };
     execution.check_last(flow.steps, "ends before it").await;
     execution.end_children(&flow.spawned).await;
-    execution.conclude(result.map_err(|fault| fault.to_string()));
+    let is_cancelled = execution.state().history.cancelled;
+    execution.conclude(result.map_err(|fault| error_of(&fault, is_cancelled)), None);
+}
+
+/// A fault is only text, in which the code may have wrapped the cancellation that it has got.
+fn error_of(fault: &Fault, is_cancelled: bool) -> StepError {
+    let text = fault.to_string();
+    if is_cancelled && text.contains(&StepError::Cancelled.to_string()) {
+        return StepError::Cancelled;
+    }
+    StepError::Failed(storable(&text))
 }

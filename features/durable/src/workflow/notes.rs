@@ -7,21 +7,31 @@ use super::execution::Execution;
 use super::format::Entry;
 use crate::error::storable;
 use crate::limits::WARNINGS_MAX;
+use crate::time::Millis;
 
 const WARNING: &str = "\0warning:";
 const SEED: &str = "\0seed:";
+const DEADLINE: &str = "\0deadline:";
+const ARGUMENTS: &str = "\0arguments:";
 
 pub(super) enum Note<'a> {
     Warning(&'a str),
     /// The source of the random values that the code draws just before a step.
     Seed(&'a str),
+    /// When the wait of a step ends.
+    Deadline(Millis),
+    /// The arguments of a step that is in doubt.
+    Arguments(&'a str),
 }
 
 impl<'a> Note<'a> {
     /// Returns the note that a patch with this name stands for, if any.
     pub(super) fn parse(patch: &'a str) -> Option<Self> {
         let warning = patch.strip_prefix(WARNING).map(Self::Warning);
-        warning.or_else(|| patch.strip_prefix(SEED).map(Self::Seed))
+        warning
+            .or_else(|| patch.strip_prefix(SEED).map(Self::Seed))
+            .or_else(|| patch.strip_prefix(DEADLINE)?.parse().ok().map(Self::Deadline))
+            .or_else(|| patch.strip_prefix(ARGUMENTS).map(Self::Arguments))
     }
 
     /// Returns the entry for a note that comes before this step.
@@ -29,12 +39,29 @@ impl<'a> Note<'a> {
         let name = match self {
             Self::Warning(text) => format!("{WARNING}{text}"),
             Self::Seed(seed) => format!("{SEED}{seed}"),
+            Self::Deadline(at) => format!("{DEADLINE}{at}"),
+            Self::Arguments(text) => format!("{ARGUMENTS}{text}"),
         };
         Entry::Patched { name, step }
     }
 }
 
 impl Execution {
+    /// Returns when the wait of a step that has been reached ends. The first answer holds, whatever duration a
+    /// replay gives.
+    pub(super) fn deadline(&self, step: u32, duration: Millis) -> Millis {
+        let mut state = self.state();
+        let Some(known) = state.history.steps.get(&step) else { return Millis::MAX };
+        if let Some(deadline) = known.deadline {
+            return deadline;
+        }
+        let deadline = known.reached_at.saturating_add(duration);
+        if known.progress.result.is_none() {
+            state.record(Note::Deadline(deadline).before(step));
+        }
+        deadline
+    }
+
     /// Adds a warning to the status and to the log, unless the workflow has had it before.
     pub(super) fn warn(&self, text: &str) {
         let (mut state, text) = (self.state(), storable(text).replace('\n', " "));
@@ -49,17 +76,17 @@ impl Execution {
         state.record(Note::Warning(&text).before(step));
     }
 
+    pub(super) fn is_strict(&self) -> bool {
+        self.state().is_strict || self.runtime.is_crash_test()
+    }
+
     /// Reports that this run of the code may not do what an earlier one did. A strict workflow gets stuck.
     pub(super) async fn differs(&self, difference: &str, remedy: &str) {
-        if self.state().is_strict || self.runtime.is_crash_test() {
+        if self.is_strict() {
             return self.await_other_code(format!("{difference}\n{remedy}")).await;
         }
         if self.state().is_rehearsal {
-            let mut state = self.state();
-            if !state.history.warnings.iter().any(|known| known == difference) {
-                state.new_differences.push(difference.to_owned());
-            }
-            return;
+            return self.state().differences.push(difference.to_owned());
         }
         self.warn(difference);
     }

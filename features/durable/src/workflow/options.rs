@@ -1,12 +1,14 @@
 //! The options of a step, and the operations on which each of them acts.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mobula_actors::ExponentialBackoff;
 use serde::{Deserialize, Serialize};
 
 use super::format::{Amounts, Operation};
-use super::history::History;
+use super::history::{History, Progress};
 use crate::limits::{BACKOFF_MAX, BACKOFF_MIN};
 use crate::queue::Queue;
 
@@ -28,11 +30,27 @@ pub(super) struct Options {
     /// The step sends a message to an entity or a child, and has no body.
     #[serde(skip)]
     pub(super) is_message: bool,
+    /// The step calls an entity, which takes all of its attempts for one request.
+    #[serde(skip)]
+    pub(super) calls_entity: bool,
+    /// Set when the code cancels this step alone, as a timeout does.
+    #[serde(skip)]
+    pub(super) is_withdrawn: Option<Arc<AtomicBool>>,
+    /// The arguments as text, which is recorded if the step is ever in doubt.
+    pub(super) shown_arguments: Option<String>,
 }
 
 impl Options {
+    /// Whether the step is asked to end.
     pub(super) fn is_cancelled(&self, history: &History) -> bool {
-        history.cancelled && !self.despite_cancel
+        (history.cancelled && !self.despite_cancel)
+            || self.is_withdrawn.as_ref().is_some_and(|it| it.load(Ordering::Relaxed))
+    }
+
+    /// Whether the step may have had an effect that the code has to learn of (DSO-1).
+    pub(super) fn owes_outcome(&self, progress: &Progress) -> bool {
+        let may_have_run = progress.open.is_some() || progress.may_have_run;
+        may_have_run && (self.once || self.calls_entity || progress.child.is_some())
     }
 
     /// Returns the pause before a retry, given the number of earlier retries.

@@ -124,7 +124,7 @@ impl FlowMsg {
 }
 
 impl SentCommand {
-    pub(super) fn received_at(self, at: Millis) -> Command {
+    pub(crate) fn received_at(self, at: Millis) -> Command {
         match self {
             Self::Start(start) => Command::Start(start),
             Self::Signal(SentSignal { id, name, value }) => {
@@ -136,7 +136,7 @@ impl SentCommand {
 }
 
 /// Decides whether a workflow takes a command from a caller.
-pub(super) fn admit(history: &History, command: &Command) -> Result<(), WorkflowError> {
+pub(crate) fn admit(history: &History, command: &Command) -> Result<(), WorkflowError> {
     match command {
         Command::Start(start) if start.parent.is_none() => Ok(()),
         _ if history.start.is_none() => Err(WorkflowError::NotFound),

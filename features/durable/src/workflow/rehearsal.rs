@@ -1,4 +1,5 @@
-//! Replays the open workflows of a journal against the code of this program, before it is deployed.
+//! Replays the open workflows of a journal against the code of this program, before it is deployed, and looks at its
+//! schedules and entities.
 //!
 //! Invariant **WR-1**: a rehearsal runs the body of no step, and writes nothing to the journal.
 
@@ -27,8 +28,8 @@ const CONCURRENCY: usize = 32;
 
 impl Durable {
     /// Replays the open workflows of the journal against the code of these kinds, and returns a finding for each
-    /// that would be stuck or differ, and for each kind with open workflows and no code. No step runs and
-    /// nothing is written, so nodes may be using the journal. `mobula check` reports the same.
+    /// that would be stuck or differ, and for each kind with open workflows or a schedule and no code. It also reads up to
+    /// 1,500 entities of each kind with their timers. No step or handler runs and nothing is written, so nodes may be using the journal. `mobula check` reports the same.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -65,13 +66,33 @@ impl Durable {
             }
         }
         let findings: Vec<_> = stream::iter(replays).buffered(CONCURRENCY).collect().await;
+        let others = self.rehearse_others(&runtime).await;
         node.stop().await;
         let missing = without_code.into_iter().map(|(kind, ids)| {
             let (count, first) = (ids.len(), &ids[0]);
             let text = format!("the new program has no code for {count} open, such as {first:?}");
             Finding::new(Effect::Refused, format!("workflows of {kind}"), text)
         });
-        Ok(missing.chain(findings.into_iter().flatten()).collect())
+        Ok(missing.chain(findings.into_iter().flatten()).chain(others?).collect())
+    }
+
+    async fn rehearse_others(&self, runtime: &Runtime) -> Result<Vec<Finding>, JournalError> {
+        let mut findings = Vec::new();
+        #[cfg(feature = "schedules")]
+        for (schedule, kind) in crate::schedule::planned_kinds(runtime).await? {
+            if !self.hosts.iter().any(|host| host.kind() == kind) {
+                let text = format!(
+                    "the new program has no code for those that the schedule {schedule:?} starts"
+                );
+                findings.push(Finding::new(Effect::Refused, format!("workflows of {kind}"), text));
+            }
+        }
+        for host in
+            self.hosts.iter().filter(|it| it.is_entity() && !it.kind().starts_with("mobula."))
+        {
+            findings.extend(crate::entity::rehearsal::rehearse(runtime, &**host).await?);
+        }
+        Ok(findings)
     }
 }
 
@@ -103,8 +124,13 @@ async fn replay(
     })
     .await;
     let state = execution.state();
-    match (&state.stuck, state.new_differences.first()) {
-        (Some(reason), _) => Some(format!("it would be stuck: {}", reason.lines().next()?)),
-        (None, difference) => Some(format!("it would differ: {}", difference?)),
-    }
+    let stuck = state.stuck.as_ref().and_then(|reason| reason.lines().next());
+    let mut differences = state.differences.iter().map(String::as_str);
+    let difference = match stuck {
+        // A check stops any code before it uses the network, whereas a node stops only a strict workflow.
+        Some(reason) if differences.any(|it| it == reason) => reason,
+        Some(reason) => return Some(format!("it would be stuck: {reason}")),
+        None => differences.find(|it| !state.history.warnings.iter().any(|known| known == it))?,
+    };
+    Some(format!("it would differ: {difference}"))
 }

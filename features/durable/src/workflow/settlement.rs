@@ -8,6 +8,7 @@ use serde_bytes::ByteBuf;
 
 use super::execution::State;
 use super::format::Entry;
+use super::notes::Note;
 use super::step::{Busy, Step};
 use crate::error::storable;
 use crate::run::{Run, Stored};
@@ -51,6 +52,12 @@ impl Step<'_> {
         let is_first = |state: &mut State| state.proposal.as_ref().is_none_or(|it| it.step >= step);
         execution.until(|state| is_first(state).then_some(())).await;
         execution.state().must_be_settled = options.once || options.despite_cancel;
+        if let Some(arguments) = &options.shown_arguments {
+            let mut state = execution.state();
+            if state.history.steps.get(&step).is_some_and(|it| it.shown_arguments.is_none()) {
+                state.record(Note::Arguments(&storable(arguments)).before(step));
+            }
+        }
         let key = execution.key(step);
         let doubt = format!(
             "in doubt: attempt {attempt} of step {step}, {site}, began with the key {key}, and its outcome is unknown"

@@ -2,6 +2,9 @@
 //!
 //! An attempt is recorded before its body runs, in the same commit as the result of the previous
 //! step. A step therefore costs one commit, and after a crash it is known which bodies may have run.
+//!
+//! Invariant **DSO-1**: a cancellation is a request. A `once` step, a call of an entity or a child that may have had its
+//! effect goes on until it has its real outcome, or is in doubt. Only an operator gives it up.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -56,6 +59,10 @@ impl Step<'_> {
             if progress.open.is_some() && Box::pin(self.settle(progress.attempts, check)).await {
                 continue;
             }
+            if progress.open.is_some() && self.is_given_up() {
+                self.execution.state().finish(self.number, Err(StepError::Cancelled));
+                continue;
+            }
             self.recover(&progress).await;
             if self.options.wait_for_budget {
                 Box::pin(self.await_budget()).await;
@@ -80,6 +87,17 @@ impl Step<'_> {
         }
     }
 
+    /// Whether the step is asked to end, and may (DSO-1).
+    pub(super) fn is_cancelled(&self, history: &History) -> bool {
+        self.options.is_cancelled(history)
+            && !self.options.owes_outcome(&history.progress(self.number))
+    }
+
+    fn is_given_up(&self) -> bool {
+        let state = self.execution.state();
+        state.gives_up_doubt && self.options.is_cancelled(&state.history)
+    }
+
     /// Records an attempt and returns true, or finishes the step with the reason why there is none. A step
     /// that waits for more budget stays open.
     pub(super) async fn begin(&self, child: Option<crate::codec::Name>) -> bool {
@@ -94,7 +112,7 @@ impl Step<'_> {
             }
             return false;
         }
-        let cancelled = self.options.is_cancelled(&state.history).then_some(StepError::Cancelled);
+        let cancelled = self.is_cancelled(&state.history).then_some(StepError::Cancelled);
         if let Some(error) = cancelled.or_else(|| state.history.afford(&reserved).err()) {
             state.finish(step, Err(error));
             return false;
@@ -112,7 +130,7 @@ impl Step<'_> {
 
     /// A misspelt unit would have no limit.
     async fn check_units(&self) {
-        let is_cancelled = self.options.is_cancelled(&self.execution.state().history);
+        let is_cancelled = self.is_cancelled(&self.execution.state().history);
         if let Some(unit) = self.unknown_unit(&self.options.reserve).filter(|_| !is_cancelled) {
             let Self { number: step, site, .. } = self;
             self.execution.state().must_be_settled = self.options.despite_cancel;
@@ -159,9 +177,7 @@ impl Step<'_> {
     async fn recover(&self, progress: &Progress) {
         let Self { execution, number: step, site, options } = *self;
         if progress.open.is_some() {
-            let is_cancelled = options.is_cancelled(&execution.state().history);
-            let is_given_up = is_cancelled && (!options.once || execution.state().gives_up_doubt);
-            if is_given_up {
+            if self.is_cancelled(&execution.state().history) {
                 return;
             }
             if options.once || progress.interruptions >= INTERRUPTIONS_MAX {
@@ -172,7 +188,7 @@ impl Step<'_> {
         if let Some((error, retry_at)) = &progress.retry {
             let reason = format!("{site}, attempt {}: {error}", progress.attempts);
             let wait = |_: &History| Condition::new(Status::Failing, &reason, Some(*retry_at));
-            execution.wait(step, wait, |history| options.is_cancelled(history).then_some(())).await;
+            execution.wait(step, wait, |history| self.is_cancelled(history).then_some(())).await;
         }
     }
 
@@ -199,11 +215,10 @@ impl Step<'_> {
         let span = tracing::info_span!(target: "mobula::durable", "step", workflow = self.execution.name.name, name = self.site.name);
         let timeout = self.options.timeout.unwrap_or(Duration::MAX);
         let cancelled =
-            self.execution.until(|state| self.options.is_cancelled(&state.history).then_some(()));
+            self.execution.until(|state| self.is_cancelled(&state.history).then_some(()));
         tokio::select! {
             biased;
-            // A step that may run only once runs to its end, so that its outcome is known.
-            () = cancelled, if !self.options.once => Ending::Final(Err(StepError::Cancelled)),
+            () = cancelled => Ending::Final(Err(StepError::Cancelled)),
             ended = catch_panic(body).instrument(span) => match ended {
                 Ok(Ok(Ok(output))) => Ending::Final(Ok(output)),
                 Ok(Ok(Err(error))) => Ending::Unknown(Fault::permanent(format!("its output is lost: {error}"))),

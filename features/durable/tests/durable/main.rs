@@ -47,6 +47,7 @@ mod proxy;
 mod queues;
 mod replays;
 mod requests;
+mod resumptions;
 mod rollout;
 #[cfg(feature = "schedules")]
 mod schedules;

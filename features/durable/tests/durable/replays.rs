@@ -104,6 +104,75 @@ async fn a_check_names_what_an_edit_breaks_and_the_deploy_agrees(database: &Data
     assert!((0.0..1.0).contains(&drawn.1));
 }
 
+workflow!(Waiting = "test.waiting/1", |flow, _| {
+    Ok(flow.signal("paid", Duration::from_hours(30 * 24)).await?.map_or(0, |()| 1))
+});
+workflow!(Impatient = "test.waiting/1", |flow, _| {
+    Ok(flow.signal("paid", Duration::ZERO).await?.map_or(0, |()| 1))
+});
+workflow!(InEuros = "test.waiting/1", |flow, _| {
+    let currency = if flow.patched("euro") { "EUR" } else { "USD" };
+    hold(flow, currency).await
+});
+workflow!(OnlyInEuros = "test.waiting/1", |flow, _| { hold(flow, "EUR").await });
+workflow!(InDollars = "test.waiting/1", |flow, _| { hold(flow, "USD").await });
+
+async fn hold(flow: &mut Flow, currency: &str) -> Result<u64, Fault> {
+    flow.arguments(currency).step("hold", |_| async { Ok(()) }).await?;
+    Ok(flow.signal("paid", Duration::MAX).await?.map_or(0, |()| 1))
+}
+
+async fn begin<W: Workflow<Input = u64>>() -> Database {
+    let database = Database::sqlite();
+    let node = database.quick_node(Durable::workflow::<W>).await;
+    node.workflow::<W>("1").start(0).await.unwrap();
+    listed(&database.journal().await, Status::Waiting).await;
+    node.stop().await;
+    database
+}
+
+#[tokio::test]
+async fn the_first_deadline_of_a_wait_holds_through_a_deploy() {
+    let database = begin::<Waiting>().await;
+    assert_eq!(finish::<Impatient>(&database, "1").await.0, Ok(1));
+}
+
+#[tokio::test]
+async fn code_without_a_patch_continues_only_if_it_is_the_new_branch() {
+    let database = begin::<InEuros>().await;
+    let (result, reason) = finish::<InDollars>(&database, "1").await;
+    assert!(matches!(result, Err(WorkflowError::Stuck(_))), "{result:?}");
+    assert!(reason.contains(r#"without the patch "euro""#), "{reason}");
+    assert_eq!(findings::<OnlyInEuros>(&database).await, [""; 0]);
+    assert_eq!(finish::<InEuros>(&database, "1").await.0, Ok(1));
+}
+
+workflow!(Refunding = "test.refunding/1", |flow, checks_refund| {
+    let paid = flow.signal::<()>("paid", Duration::MAX).await;
+    let refund = |_| async { Err::<(), _>(Fault::permanent("the bank is down")) };
+    let refunded = flow.despite_cancel().step("refund", refund).await;
+    if checks_refund == 1 {
+        refunded?;
+    }
+    Ok(paid.map(|_| 0)?)
+});
+
+#[tokio::test]
+async fn a_clean_up_that_fails_is_no_clean_cancellation() {
+    let database = Database::sqlite();
+    let node = database.quick_node(Durable::workflow::<Refunding>).await;
+    let cancel = async |checks_refund: u64| {
+        let order = node.workflow::<Refunding>(checks_refund.to_string());
+        let order = order.start(checks_refund).await.unwrap();
+        order.cancel().await.unwrap();
+        (in_time(order.result()).await.unwrap_err(), order.info().await.unwrap().warnings)
+    };
+    assert_eq!(cancel(1).await, (WorkflowError::Failed("the bank is down".into()), vec![]));
+    let (error, warnings) = cancel(0).await;
+    assert_eq!(error, WorkflowError::Cancelled);
+    assert!(warnings[0].ends_with("has failed after the cancellation"), "{warnings:?}");
+}
+
 #[cfg(feature = "test-util")]
 #[test]
 fn a_retry_waits_for_the_longer_of_its_pause_and_what_the_step_asks_for() {

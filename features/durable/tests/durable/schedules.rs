@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, SystemTime};
 
-use mobula_durable::{Durable, DurableNode, Journal, Schedule, Status};
+use mobula_durable::{Durable, DurableNode, Journal, Overlap, Schedule, Status};
 
-use crate::shop::Double;
+use crate::shop::{Double, workflow};
 use crate::support::{Database, eventually, in_time};
 
 /// 2027-03-01T00:00:00Z.
@@ -53,6 +53,52 @@ async fn each_time_runs_once_and_after_an_outage_only_the_latest() {
     eventually(async || listed().await.is_empty()).await;
     assert_eq!(Schedule::new(&node, "nightly").remove().await, Ok(false));
     assert!(journal.unschedule("nightly").await.is_err());
+}
+
+workflow!(Report = "test.report/1", |flow, n| {
+    Ok(flow.signal("done", Duration::MAX).await?.unwrap_or(n))
+});
+
+#[tokio::test]
+async fn an_open_run_keeps_the_next_from_starting_as_the_schedule_says() {
+    static HOURS: AtomicU64 = AtomicU64::new(0);
+    let database = Database::postgres().unwrap_or_else(Database::sqlite);
+    let journal = database.journal().await;
+    let hosting =
+        |it: Durable| it.workflow::<Report>().schedules().clock(|| at(HOURS.load(SeqCst)));
+    let node = database.quick_node(hosting).await;
+    let policies = [("allow", Overlap::Allow), ("skip", Overlap::Skip), ("wait", Overlap::Wait)];
+    for (name, overlap) in policies.into_iter().chain([("paused", Overlap::Allow)]) {
+        Schedule::new(&node, name).overlap(overlap).set::<Report>("0 1,2 * * *", 0).await.unwrap();
+    }
+    Schedule::new(&node, "paused").pause().await.unwrap();
+    let open = async || {
+        let mut actors = journal.overview(10).await.unwrap().actors;
+        actors.retain(|actor| actor.status == Status::Waiting);
+        let mut ids =
+            Vec::from_iter(actors.iter().map(|actor| actor.id.replace("/2027-03-01T", " ")));
+        ids.sort();
+        ids
+    };
+    let reach = async |hours: u64| {
+        HOURS.store(hours, SeqCst);
+        let now_ms = 1_000 * (MARCH + hours * 3_600) as i64;
+        let schedules = async || journal.overview(10).await.unwrap().schedules;
+        eventually(async || schedules().await.iter().all(|it| it.next_ms > now_ms)).await;
+    };
+
+    reach(1).await;
+    reach(2).await;
+    let first = ["allow 01:00:00Z", "allow 02:00:00Z", "skip 01:00:00Z", "wait 01:00:00Z"];
+    eventually(async || open().await == first).await;
+    for id in ["skip/2027-03-01T01:00:00Z", "wait/2027-03-01T01:00:00Z"] {
+        node.workflow::<Report>(id).signal("done", 1).await.unwrap();
+        in_time(node.workflow::<Report>(id).result()).await.unwrap();
+    }
+    reach(3).await;
+    Schedule::new(&node, "paused").backfill(at(2), at(100)).await.unwrap();
+    let then = ["allow 01:00:00Z", "allow 02:00:00Z", "paused 02:00:00Z", "wait 02:00:00Z"];
+    eventually(async || open().await == then).await;
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use mobula_environments::EXIT_TIMEOUT;
 use serde_bytes::ByteBuf;
 use tokio::time::sleep;
 
-use super::entities::{MethodAnswer, request_for};
+use super::entities::{MethodAnswer, request_for, split_refusal};
 use super::protocol::{AttemptOutcome, Attempted, Invocation};
 use super::workers::Worker;
 use crate::codec::Name;
@@ -85,16 +85,21 @@ pub(super) fn call<'a>(
     Box::pin(async move {
         let key = IdempotencyKey::from(run.key()).for_content(&invocation.method);
         let request = request_for(invocation.clone(), Some(key));
-        let request = request.map_err(|error| Fault::permanent(error.to_string()))?;
+        let request = request.map_err(|error| Fault::permanent(error.to_string()))?.of_step();
         let answer = worker.ask(&run, entity, &request).await?;
         match answer.and_then(|answer| read_answer::<MethodAnswer>(&answer)) {
             Ok(Ok(output)) => Ok(Ok(output)),
             Ok(Err(refusal)) => {
+                let (text, exception) = split_refusal(&refusal);
                 // An empty record stands for `Fatal`.
-                run.set_exception(Some(ByteBuf::new()));
-                Err(Fault::permanent(refusal))
+                run.set_exception(Some(exception.unwrap_or_default()));
+                Err(Fault::permanent(text))
             }
-            Err(EntityError::Failed(error)) => Err(Fault::new(error)),
+            Err(EntityError::Failed(error)) => {
+                let (text, exception) = split_refusal(&error);
+                run.set_exception(exception);
+                Err(Fault::new(text))
+            }
             Err(error) => Err(Fault::new(error.to_string())),
         }
     })

@@ -23,7 +23,6 @@ mod turns;
 mod waits;
 mod workers;
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,7 +63,9 @@ fn host_of(declared: &Declared, workers: Arc<Workers>) -> Arc<dyn Host> {
             let keep = Duration::from_millis(*keep_ms);
             host(kind, Workflows { code, keep, is_strict: *is_strict })
         }
-        Declared::Entity { kind } => host(kind, Entities::<ForeignEntity>(PhantomData)),
+        Declared::Entity { kind } => {
+            host(kind, Entities::<ForeignEntity>::checked_by(entities::verify))
+        }
     }
 }
 
@@ -107,5 +108,6 @@ fn prepare_replay(execution: &Execution) {
     state.waits.clear();
     state.dependent_children.clear();
     state.new_patches.clear();
+    state.known_patches.clear();
     (state.is_in_turn, state.open_steps) = (true, 0);
 }

@@ -59,6 +59,13 @@ pub(super) enum WorkerMsg {
         invocation: Invocation,
         reply: Reply<Handled>,
     },
+    /// Asks why an entity could not handle this state or these stored messages, if it could not.
+    Verify {
+        kind: String,
+        state: Option<ByteBuf>,
+        invocations: Vec<Invocation>,
+        reply: Reply<Option<String>>,
+    },
     /// Asks what a step records for the output that an operator has stated, or why it refuses that.
     Settle {
         execution: u64,
@@ -94,6 +101,8 @@ pub(super) struct Begin {
     pub(super) recorded: Vec<String>,
     pub(super) patches: Vec<String>,
     pub(super) seeds: Vec<(u32, String)>,
+    /// Whether the code is stopped before it uses the network between steps.
+    pub(super) forbids_network: bool,
 }
 
 /// An event of the history, as the code gets it. `elapsed_ms` is its time since the first step.
@@ -131,7 +140,7 @@ pub(super) struct Turned {
     pub(super) steps: Vec<Reached>,
     /// The steps that it no longer waits for.
     pub(super) abandoned: Vec<u32>,
-    /// The `once` steps that it wants to cancel. It still waits for them, since they may have begun.
+    /// The steps that it wants to cancel. It still waits for them, since they may have begun.
     pub(super) withdrawn: Vec<u32>,
     pub(super) notes: Vec<Noted>,
     /// Whether it has reached more steps than fit into one answer.
@@ -165,7 +174,7 @@ pub(super) struct Reached {
     pub(super) location: String,
     pub(super) action: Action,
     pub(super) options: Options,
-    /// The patches whose new branch the code has taken since the previous step.
+    /// The patches whose new branch the code has taken since the previous step, also in a replay.
     pub(super) patches: Vec<String>,
 }
 
@@ -195,7 +204,11 @@ pub(super) enum Action {
 #[derive(Serialize, Deserialize)]
 pub(super) enum End {
     Completed(ByteBuf),
-    Failed(String),
+    Failed {
+        text: String,
+        exception: Option<ByteBuf>,
+    },
+    Cancelled,
     /// It continues as new with this input.
     Continued(ByteBuf),
     /// The second line is the remedy.
@@ -240,8 +253,16 @@ pub(super) enum Handled {
         state: Option<ByteBuf>,
         effects: Vec<Effect>,
     },
-    Failed(String),
-    Fatal(String),
+    Failed(Raised),
+    Fatal(Raised),
+}
+
+/// The exception of a method.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Raised {
+    pub(super) text: String,
+    /// What Python records about its class and its fields.
+    pub(super) exception: Option<ByteBuf>,
 }
 
 /// What a method has asked of its transaction.

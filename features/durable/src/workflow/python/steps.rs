@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use futures::StreamExt;
@@ -18,7 +19,7 @@ use super::protocol::{Action, Reached};
 use super::waits::OpenWaits;
 use super::workers::Worker;
 use crate::codec::{Name, encode};
-
+use crate::entity::answers;
 use crate::limits::CONCURRENT_STEPS_MAX;
 use crate::time::Millis;
 use crate::workflow::execution::{Execution, State};
@@ -55,7 +56,8 @@ struct Lane {
 struct Open {
     abort: AbortHandle,
     has_body: bool,
-    is_once: bool,
+    /// Set if it has to report its outcome once it has begun. Any other step is simply closed.
+    is_withdrawn: Option<Arc<AtomicBool>>,
     queue: QueueName,
 }
 
@@ -70,43 +72,53 @@ impl<'a> OpenSteps<'a> {
         let execution = self.execution;
         steps.retain(|(number, ..)| execution.state().history.progress(*number).result.is_none());
 
-        for (number, step, at) in steps {
+        for (number, mut step, at) in steps {
             let (abort, registration) = AbortHandle::new_pair();
-            let (has_body, is_once) = (step.action.has_body(), step.options.once);
+            let has_body = step.action.has_body();
+            step.options.calls_entity = matches!(step.action, Action::Call { .. });
+            let reports = match step.action {
+                Action::Run => step.options.once,
+                Action::Call { .. } | Action::Child { .. } | Action::Retired => true,
+                Action::Sleep { .. } | Action::Signal { .. } | Action::Now => false,
+            };
+            let is_withdrawn = reports.then(Arc::default);
+            step.options.is_withdrawn.clone_from(&is_withdrawn);
             let queue = step.options.queue.as_ref().map(|queue| queue.name.clone());
             let slots = has_body.then(|| self.enter_lane(queue.clone()));
-            self.open.insert(number, Open { abort, has_body, is_once, queue });
+            self.open.insert(number, Open { abort, has_body, is_withdrawn, queue });
             let work = self.work(number, step, at, slots);
             self.futures.push(Abortable::new(work, registration));
         }
         execution.state().open_steps = self.active();
     }
 
-    /// Cancels steps that the code no longer waits for. A `once` step that has begun runs to its end,
-    /// and a child ends in its own time.
+    /// Withdraws steps that the code no longer waits for. Only the code of earlier releases leaves one that owes
+    /// its outcome.
     pub(super) fn abandon(&mut self, steps: &[u32]) {
         self.withdraw(steps);
-        for step in steps.iter().filter(|step| self.open.contains_key(step)) {
+        for step in steps.iter().filter(|step| self.open.get(step).is_some_and(|it| it.has_body)) {
             let site = self.execution.state().history.steps[step].site.clone();
             let text = "runs to its end, but the code no longer waits to learn its outcome";
             self.execution.warn(&format!("step {step}, {site}, {text}"));
         }
     }
 
-    /// Like `abandon`, for steps whose results the code still gets.
+    /// Cancels steps. Those that may have had their effect stay open until they have their outcome (DSO-1).
     pub(super) fn withdraw(&mut self, steps: &[u32]) {
         for &step in steps {
             let progress = self.execution.state().history.progress(step);
             let Some(open) = self.open.get(&step) else { continue };
-            if open.is_once && open.has_body && progress.open.is_some() {
-                continue;
-            }
-            self.close(step);
-            let mut state = self.execution.state();
-            match progress.child {
-                Some(_) => state.cancel_children(&[step]),
-                None if progress.result.is_none() => state.finish(step, Err(StepError::Cancelled)),
-                None => {}
+            let has_begun =
+                progress.result.is_none() && (progress.open.is_some() || progress.may_have_run);
+            match open.is_withdrawn.as_ref().filter(|_| has_begun) {
+                Some(is_withdrawn) if is_withdrawn.swap(true, Ordering::Relaxed) => {}
+                Some(_) => self.execution.state().cancel_children(&[step]),
+                None => {
+                    self.close(step);
+                    if progress.result.is_none() {
+                        self.execution.state().finish(step, Err(StepError::Cancelled));
+                    }
+                }
             }
         }
     }
@@ -114,6 +126,8 @@ impl<'a> OpenSteps<'a> {
     /// Abandons all steps, and returns those whose children still run.
     pub(super) fn abandon_all(&mut self) -> Vec<u32> {
         self.abandon(&Vec::from_iter(self.open.keys().copied()));
+        // The end of a child needs no process.
+        self.drop_waits();
         let history = &self.execution.state().history;
         let steps = history.steps.keys().copied();
         steps.filter(|step| history.running_child(*step).is_some()).collect()
@@ -208,9 +222,9 @@ impl<'a> OpenSteps<'a> {
         let (execution, worker) = (self.execution, self.worker);
         let (site, Reached { action, options, .. }) = (reached.site(), reached);
         let (deadline, signal) = match action {
-            Action::Sleep { duration_ms } => (Some(at.saturating_add(duration_ms)), None),
+            Action::Sleep { duration_ms } => (Some(execution.deadline(number, duration_ms)), None),
             Action::Signal { timeout_ms } => {
-                (Some(at.saturating_add(timeout_ms)), Some(&*site.name))
+                (Some(execution.deadline(number, timeout_ms)), Some(&*site.name))
             }
             _ => (None, None),
         };
@@ -225,6 +239,9 @@ impl<'a> OpenSteps<'a> {
                 Action::Call { kind, key, invocation } => {
                     let entity = Name { kind, name: key };
                     drop(step.run(&|run| call(worker, &entity, &invocation, run), &check).await);
+                    let release =
+                        answers::release(&execution.runtime, &entity, &execution.key(number));
+                    execution.state().statements.push(release);
                 }
                 Action::Sleep { .. } | Action::Signal { .. } => {
                     let deadline = deadline.unwrap_or(Millis::MAX);

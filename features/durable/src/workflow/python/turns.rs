@@ -11,8 +11,10 @@ use serde_bytes::ByteBuf;
 use super::protocol::{Action, Begin, End, Noted, Reached, Told, Turned};
 use super::steps::{Due, OpenSteps};
 use super::workers::Worker;
+use crate::error::storable;
 use crate::time::Millis;
 use crate::workflow::execution::{Execution, State};
+use crate::workflow::format::{StepError, StepResult};
 use crate::workflow::history::Event;
 use crate::workflow::notes::Note;
 
@@ -32,7 +34,8 @@ pub(super) enum Interruption {
 }
 
 enum Ending {
-    Result(Result<ByteBuf, String>),
+    /// With what Python has recorded about the exception.
+    Result(StepResult, Option<ByteBuf>),
     Continued(ByteBuf),
 }
 
@@ -53,14 +56,16 @@ pub(super) struct Turns<'a> {
 
 impl<'a> Turns<'a> {
     pub(super) fn new(execution: &'a Execution, worker: &'a Worker, input: ByteBuf) -> Self {
-        let history = &execution.state().history;
+        let is_strict = execution.is_strict();
+        let State { history, is_rehearsal, .. } = &*execution.state();
         let begin = Begin {
             kind: execution.name.kind.clone(),
             id: execution.name.name.clone(),
             input,
             recorded: history.steps.values().map(|step| step.site.title().to_owned()).collect(),
             seeds: history.seeds.clone().into_iter().collect(),
-            patches: history.patches.iter().cloned().collect(),
+            patches: history.patches.keys().cloned().collect(),
+            forbids_network: is_strict || *is_rehearsal,
         };
         let (steps, abandoned) = (OpenSteps::new(execution, worker), HashSet::new());
         let (is_replaying, begin) = (!begin.recorded.is_empty(), Some(begin));
@@ -103,7 +108,7 @@ impl<'a> Turns<'a> {
         }
         self.execution.end_children(&children).await;
         match ending {
-            Ending::Result(result) => self.execution.conclude(result),
+            Ending::Result(result, exception) => self.execution.conclude(result, exception),
             Ending::Continued(input) => self.execution.state().next_input = Some(input),
         }
         Ok(())
@@ -166,8 +171,11 @@ impl<'a> Turns<'a> {
         }
         let ending = match end {
             Some(End::Stuck(reason)) => execution.await_other_code(reason).await,
-            Some(End::Completed(output)) => Some(Ending::Result(Ok(output))),
-            Some(End::Failed(error)) => Some(Ending::Result(Err(error))),
+            Some(End::Completed(output)) => Some(Ending::Result(Ok(output), None)),
+            Some(End::Failed { text, exception }) => {
+                Some(Ending::Result(Err(StepError::Failed(storable(&text))), exception))
+            }
+            Some(End::Cancelled) => Some(Ending::Result(Err(StepError::Cancelled), None)),
             Some(End::Continued(input)) => Some(Ending::Continued(input)),
             Some(End::Diverged) => {
                 let step = self.reached + 1;
@@ -219,7 +227,12 @@ impl<'a> Turns<'a> {
 async fn reach(execution: &Execution, steps: Vec<(u32, Reached)>) -> Vec<(u32, Reached, Millis)> {
     let mut reached = Vec::new();
     for (number, mut step) in steps {
-        execution.state().new_patches.extend(step.patches.drain(..));
+        for patch in step.patches.drain(..) {
+            let State { history, known_patches, new_patches, .. } = &mut *execution.state();
+            let patches =
+                if history.patches.contains_key(&patch) { known_patches } else { new_patches };
+            patches.insert(patch);
+        }
         let at = match step.action {
             Action::Retired => Millis::MIN,
             _ => execution.reach(number, &step.site(), &step.options).await,

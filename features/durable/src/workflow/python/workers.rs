@@ -87,10 +87,7 @@ impl Workers {
         state: &Option<ByteBuf>,
         invocation: &Invocation,
     ) -> Result<Handled, Fault> {
-        let link = self.link(node, false).await.map_err(|error| match error {
-            StartError::Stopping => Fault::new("its node is stopping"),
-            StartError::Failed(why) => Fault::new(format!("its code cannot be loaded: {why}")),
-        })?;
+        let link = self.shared_link(node).await?;
         let handled = link.call(REQUEST_TIMEOUT, |reply| WorkerMsg::Handle {
             kind: entity.kind.clone(),
             key: entity.name.clone(),
@@ -110,6 +107,30 @@ impl Workers {
                 Err(_) => format!("the process of `{method}` has not answered: {error}"),
             })),
         }
+    }
+
+    /// Returns why the code of an entity could not handle this state or these calls.
+    pub(super) async fn verify(
+        &self,
+        node: Option<Node>,
+        kind: &str,
+        state: &Option<ByteBuf>,
+        invocations: &[Invocation],
+    ) -> Result<Option<String>, Fault> {
+        let verify = |reply| WorkerMsg::Verify {
+            kind: kind.to_owned(),
+            state: state.clone(),
+            invocations: invocations.to_vec(),
+            reply,
+        };
+        Ok(self.shared_link(node).await?.call(REQUEST_TIMEOUT, verify).await?)
+    }
+
+    async fn shared_link(&self, node: Option<Node>) -> Result<Link, Fault> {
+        self.link(node, false).await.map_err(|error| match error {
+            StartError::Stopping => Fault::new("its node is stopping"),
+            StartError::Failed(why) => Fault::new(format!("its code cannot be loaded: {why}")),
+        })
     }
 
     async fn link(&self, node: Option<Node>, alone: bool) -> Result<Link, StartError> {

@@ -1,0 +1,103 @@
+//! An operator can continue a workflow that has failed, and callers need no host to start or signal one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mobula_actors::Fault;
+use mobula_durable::{DurableBuilder, DurableNode, Status, StepRun, WorkflowError};
+use mobula_node::{Member, Standing};
+use parking_lot::Mutex;
+
+use crate::shop::workflow;
+use crate::support::{Database, eventually, in_time, listed, meet, member, quick};
+
+on_both_databases!(a_failed_workflow_continues_with_its_keys_and_repeats_nothing_else);
+
+/// The name and the key of each attempt.
+type Attempts = Arc<Mutex<Vec<(&'static str, String)>>>;
+
+/// Fails until it has been tried so many times.
+async fn attempt(run: StepRun, name: &'static str, failures: usize) -> Result<u64, Fault> {
+    let attempts = run.state::<Attempts>()?;
+    let mut attempts = attempts.lock();
+    attempts.push((name, run.key().to_owned()));
+    match attempts.iter().filter(|(known, _)| *known == name).count() {
+        count if count <= failures => Err(Fault::new("the carrier is away")),
+        count => Ok(count as u64),
+    }
+}
+
+workflow!(Shipping = "test.shipping/1", |flow, refunds| {
+    flow.once().step("pay", |run| attempt(run, "pay", 0)).await?;
+    let pause = Duration::from_millis(1);
+    let shipped =
+        flow.retries(1).pauses(pause, pause).step("ship", |run| attempt(run, "ship", 5)).await;
+    if shipped.is_err() && refunds == 1 {
+        flow.step("refund", |run| attempt(run, "refund", 0)).await?;
+    }
+    Ok(shipped?)
+});
+
+async fn a_failed_workflow_continues_with_its_keys_and_repeats_nothing_else(database: &Database) {
+    let (attempts, journal) = (Attempts::default(), database.journal().await);
+    let node = database.quick_node(|it| it.workflow::<Shipping>().state(attempts.clone())).await;
+    let order = node.workflow::<Shipping>("1").start(0).await.unwrap();
+    for tried in [2, 4] {
+        eventually(async || attempts.lock().len() == 1 + tried).await;
+        assert!(matches!(order.result().await, Err(WorkflowError::Failed(_))));
+        journal.retry("test.shipping/1", "1").await.unwrap();
+    }
+    listed(&journal, Status::Completed).await;
+    assert_eq!(order.result().await, Ok(6));
+    let mut attempts = attempts.lock().clone();
+    attempts.dedup();
+    assert_eq!(Vec::from_iter(attempts.iter().map(|(name, _)| *name)), ["pay", "ship"]);
+}
+
+#[tokio::test]
+async fn a_failure_that_has_been_compensated_stays() {
+    let database = Database::sqlite();
+    let node = database.quick_node(|it| it.workflow::<Shipping>().state(Attempts::default())).await;
+    in_time(node.workflow::<Shipping>("1").start(1).await.unwrap().result()).await.unwrap_err();
+    let refusal = database.journal().await.retry("test.shipping/1", "1").await.unwrap_err();
+    assert!(refusal.to_string().contains("it has gone on to further steps"), "{refusal}");
+}
+
+workflow!(Sum = "test.sum/1", |flow, first| {
+    let second = flow.signal::<u64>("add", Duration::MAX).await?;
+    let repeated = flow.signal::<u64>("add", Duration::ZERO).await?;
+    Ok(first + second.unwrap_or(0) + repeated.unwrap_or(0))
+});
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn starts_and_signals_wait_in_the_journal_while_the_only_host_restarts() {
+    let Some(database) = Database::postgres() else { return };
+    let caller = database.quick_node(|durable| durable).await;
+    let host = async || {
+        let durable = quick(database.journal().await).workflow::<Sum>();
+        let builder = member().join(caller.addresses());
+        let host = builder.durable(durable).start().await.unwrap();
+        meet(&caller, 2).await;
+        host
+    };
+    let first_host = host().await;
+    let open = caller.workflow::<Sum>("open").start(1).await.unwrap();
+    let first_id = first_host.id();
+    first_host.stop().await;
+    let is_there = |it: &Member| Some(it.node) == first_id && it.standing != Standing::Gone;
+    eventually(async || !caller.members().iter().any(is_there)).await;
+
+    let new = caller.workflow::<Sum>("new").start_exactly(2).await.unwrap();
+    assert_eq!(new.clone().start_exactly(3).await.unwrap_err(), WorkflowError::IdTaken);
+    for workflow in [&open, &new, &new] {
+        workflow.signal_once("key", "add", 10).await.unwrap();
+    }
+    assert_eq!(new.signal_once("key", "add", 20).await, Err(WorkflowError::KeyReused));
+    assert_eq!(
+        caller.workflow::<Sum>("other").signal("add", 1).await,
+        Err(WorkflowError::NotFound)
+    );
+
+    let _second_host = host().await;
+    assert_eq!((in_time(open.result()).await, in_time(new.result()).await), (Ok(11), Ok(12)));
+}
