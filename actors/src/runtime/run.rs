@@ -109,7 +109,10 @@ pub(super) async fn stop_run<A: Actor>(running: &mut Running<A>, exit: Box<Exit>
     // The next run starts from this state, on another node or after a restart with its siblings.
     match (&*exit, &running.actor) {
         (Exit::Drained, Some(actor)) if !has_departed => take_checkpoint(actor, &mut running.ctx),
-        (Exit::Shutdown, Some(actor)) => checkpoint_if_changed(actor, &mut running.ctx),
+        // A node that ends as a whole has nobody left to send it to.
+        (Exit::Shutdown, Some(actor)) if !running.ctx.engine().is_stopping() => {
+            checkpoint_if_changed(actor, &mut running.ctx);
+        }
         _ => {}
     }
     if running.ctx.cell.is_killed() {

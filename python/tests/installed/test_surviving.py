@@ -224,7 +224,17 @@ class Surviving(Nodes):
         for _ in range(3):
             self.start(next(self.names), arguments=("python", "--keys-need-majority"))
         self.join()
-        log = log_class().keyed("anna")
+
+        @mobula.actor
+        class Log:
+            def __init__(self, key):
+                self.items = []
+
+            def add(self, item):
+                self.items.append(item)
+                return len(self.items)
+
+        log = Log.keyed("anna")
         self.assertEqual(get(log.add.remote("tea")), 1)
         for pid in list(self.nodes)[1:]:
             self.end(pid, SIGKILL)

@@ -209,15 +209,16 @@ async fn a_key_that_cannot_start_can_be_deleted() {
     let cluster = Cluster::new();
     let host = cluster.add(&program(20)).await;
     let client = cluster.member().join(host.addresses()).start().await.unwrap();
-    let (room, mut dead_letters) = (client.keyed::<Room>("unreadable"), host.dead_letters());
+    let room = client.keyed::<Room>("unreadable");
     say(std::slice::from_ref(&room), 0..1).await;
     eventually(async || host.keyed_status::<Room>().filter(|it| (it.keys, it.running) == (1, 0)))
         .await;
     room.send(RoomMsg::Say(1)).await.unwrap();
-    let letter = dead_letters.next().await.unwrap();
-    assert!(letter.to_string().contains(r#"test.room "unreadable" was not handled"#), "{letter}");
+    let refusal = room.call(RoomMsg::Read).timeout(PATIENCE).await.unwrap_err();
+    assert!(refusal.to_string().contains("as planned"), "{refusal}");
 
     assert_eq!(mobula::keyed::delete::<Room>(&client, "unreadable").await, Ok(true));
     assert_eq!(mobula::keyed::delete::<Room>(&client, "unknown").await, Ok(false));
-    assert!(read(&room).await.1.is_empty());
+    // The key has kept its send for the next actor (KU-4).
+    assert_eq!(read(&room).await.1, [1]);
 }

@@ -30,6 +30,7 @@ async fn caller(gateway: GatewayRef) {
 }
 
 #[derive(Serialize, Deserialize)]
+#[serde(crate = "mobula::actors::expansion::serde")]
 struct Cart;
 
 #[mobula::actor(kind = "shop.cart")]
