@@ -242,7 +242,7 @@ class Replays(unittest.TestCase):
         run = Run(code, [{"Failed": {"step": 2, "text": "no", "is_unknown": False}}])
         self.assertIsNone(run.end)
         run.finish_named("pay")
-        self.assertRegex(*run.execution.warnings, "step 1, 'pay' .* has had its effect")
+        self.assertRegex(*run.execution.warnings, 'step 1, "pay" .* has had its effect')
         # The node cancels the next payment in the turn that has reached it.
         run.tell({"StepCancelled": {"step": 3}})
         self.assertEqual((run.withdrawn, run.end["Failed"]["text"]), ([1, 3], "step 'check': no"))
@@ -278,6 +278,96 @@ class Replays(unittest.TestCase):
             run.finish_named(name)
         self.assertEqual(run.waits_for(), ["refund"])
 
+    def test_a_cancellation_that_was_put_off_spares_a_clean_up_in_further_tasks(self):
+        """PWC-1"""
+
+        async def pay(flow):
+            try:
+                await step(flow, "pay", once=True)
+            finally:
+                await asyncio.gather(step(flow, "refund", despite_cancel=True))
+
+        run = Run(lambda flow: asyncio.wait_for(pay(flow), 5))
+        for name in "timer", "pay":
+            run.finish_named(name)
+        self.assertEqual(run.waits_for(), ["refund"])
+
+    @unittest.skipIf(sys.version_info < (3, 11), "`asyncio.timeout` is new in Python 3.11")
+    def test_a_timeout_during_a_payment_still_ends_its_block(self):
+        """PWC-1"""
+
+        async def in_timeout(paying):
+            async with asyncio.timeout(1):
+                await paying
+
+        async def code(flow, wrap):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(2):
+                    await wrap(step(flow, "pay", once=True))
+                    await step(flow, "too late")
+            await step(flow, "report")
+
+        for wrap in asyncio.create_task, in_timeout:
+            run = Run(lambda flow, wrap=wrap: code(flow, wrap))
+            for number in range(len(run.steps) - 1, 0, -1):
+                run.finish(number)
+            run.finish_named("pay")
+            self.assertEqual(run.waits_for(), ["report"])
+
+    def test_a_timeout_can_be_put_off_several_times(self):
+        """PWC-1"""
+
+        async def pay_all(flow):
+            for task in [asyncio.create_task(step(flow, name, once=True)) for name in "ab"]:
+                await task
+            await step(flow, "too late")
+
+        async def code(flow):
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(pay_all(flow), 5)
+            await step(flow, "report")
+
+        run = Run(code)
+        for name in "timer", "a", "b":
+            run.finish_named(name)
+        self.assertEqual(run.waits_for(), ["report"])
+
+    def test_the_time_of_the_loop_does_not_follow_an_edited_duration(self):
+        async def code(flow):
+            await asyncio.sleep(30)
+            return asyncio.get_running_loop().time()
+
+        run = Run(code, [{"Output": {"step": 1, "value": b"", "elapsed_ms": 5_000}}], ["sleep"])
+        self.assertEqual(values.decode(run.end["Completed"], float), 5)
+
+    def test_a_retired_step_in_a_loop_does_not_stand_for_a_live_one_of_its_name(self):
+        async def code(flow):
+            for _ in range(2):
+                await flow.retired("pay")
+                await step(flow, "pay")
+            await step(flow, "mail")
+
+        first = Run(code, recorded=["pay", "pay"])
+        for number in 1, 2, 3:
+            first.finish(number)
+        replay = Run(code, first.events, first.steps, first.patches)
+        self.assertEqual([first.steps, replay.steps], [["pay", "pay", "pay", "mail"]] * 2)
+
+    def test_a_payment_whose_task_nobody_asks_for_its_result_is_reported(self):
+        """PWC-2"""
+
+        async def code(flow, asks):
+            paying = asyncio.create_task(step(flow, "pay", once=True))
+            await asyncio.wait([paying], timeout=5)
+            paying.cancel()
+            await (paying if asks else asyncio.wait([paying]))
+
+        for asks in True, False:
+            run = Run(lambda flow, asks=asks: code(flow, asks))
+            for name in "timer", "pay":
+                run.finish_named(name)
+            self.assertEqual(len(run.execution.warnings), 0 if asks else 1)
+
     def test_a_payment_whose_result_a_cancelled_gather_drops_is_reported(self):
         """PWC-2"""
 
@@ -288,7 +378,7 @@ class Replays(unittest.TestCase):
         run = Run(code)
         for name in "timer", "pay":
             run.finish_named(name)
-        self.assertRegex(*run.execution.warnings, "'pay' .* has had its effect")
+        self.assertRegex(*run.execution.warnings, '"pay" .* has had its effect')
         self.assertIn("Completed", run.end)
 
     def test_the_end_of_the_function_cancels_its_other_tasks(self):

@@ -7,7 +7,7 @@
 //! 5. It stops.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -55,7 +55,7 @@ pub struct NotReady(WeakNode);
 pub(crate) struct Lifecycle {
     entrances: Mutex<Vec<Arc<dyn Entrance>>>,
     /// The number of [`NotReady`] values.
-    holds: AtomicUsize,
+    holds: watch::Sender<usize>,
     is_stopping: AtomicBool,
     /// Whether a shutdown was requested. It has a receiver for each caller that waits for that.
     requested: watch::Sender<bool>,
@@ -145,7 +145,7 @@ impl Node {
         let mut entrances = lifecycle.entrances.lock().clone();
         entrances.retain(|entrance| !entrance.is_closed());
         if entrances.is_empty() {
-            return lifecycle.holds.load(Ordering::SeqCst) == 0;
+            return *lifecycle.holds.borrow() == 0;
         }
         entrances.iter().all(|entrance| entrance.is_ready())
     }
@@ -153,8 +153,17 @@ impl Node {
     /// Keeps the node from being ready while it prepares for requests, for example loads a model. This
     /// has no effect on a node that has an entrance, since requests already arrive there.
     pub fn not_ready(&self) -> NotReady {
-        self.0.lifecycle.holds.fetch_add(1, Ordering::SeqCst);
+        self.0.lifecycle.holds.send_modify(|holds| *holds += 1);
         NotReady(self.downgrade())
+    }
+
+    /// Waits until no value of [`not_ready`](Self::not_ready) is left.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub async fn prepared(&self) {
+        // The node itself has the sender.
+        let _ = self.0.lifecycle.holds.subscribe().wait_for(|holds| *holds == 0).await;
     }
 
     /// Whether the other nodes have declared this one dead; see [`fenced`](Self::fenced).
@@ -196,7 +205,7 @@ impl Node {
 impl Drop for NotReady {
     fn drop(&mut self) {
         if let Some(node) = self.0.upgrade() {
-            node.0.lifecycle.holds.fetch_sub(1, Ordering::SeqCst);
+            node.0.lifecycle.holds.send_modify(|holds| *holds -= 1);
         }
     }
 }

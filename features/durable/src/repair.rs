@@ -1,5 +1,6 @@
 //! What operators can change in a journal. Running nodes notice it with their next scan.
 
+use mobula_actors::Fault;
 use serde::Serialize;
 use serde_bytes::ByteBuf;
 
@@ -10,7 +11,9 @@ use crate::runtime::projection_kind;
 use crate::status::Status;
 use crate::store::{Statement, sql};
 use crate::time::Clock;
-use crate::workflow::format::{Command, Entry, GIVES_UP_DOUBT, Operation, Signal, Start};
+use crate::workflow::format::{
+    Command, Entry, GIVES_UP_DOUBT, Operation, Signal, Start, StepError,
+};
 
 impl Journal {
     /// Stores a signal for a workflow.
@@ -154,12 +157,14 @@ impl Journal {
 
     /// Deletes an entity or a workflow, and returns whether it existed. A node that has the entity in
     /// memory keeps it until its next write or until it is idle;
-    /// [`DurableNode::erase`](crate::DurableNode::erase) also removes that copy.
+    /// [`DurableNode::erase`](crate::DurableNode::erase) also removes that copy. For its parent, an open child fails
+    /// with an unknown outcome.
     ///
     /// # Errors
     /// Fails if the database cannot be written.
     pub async fn erase(&self, kind: &str, id: &str) -> Result<bool> {
         let (actor, format) = (Name::checked(kind, id)?, self.format().await?);
+        self.release_parent_of(&actor).await?;
         let rows = self.intervene(queries::erase(&actor, format)).await?;
         if format >= 3 {
             self.intervene(vec![queries::tell_late_projections(&actor)]).await?;
@@ -183,11 +188,29 @@ impl Journal {
         Ok(())
     }
 
+    /// A parent waits for the outcome of its child, even if it is cancelled.
+    async fn release_parent_of(&self, child: &Name) -> Result<()> {
+        // Entities have no history, and what is unreadable can still be erased.
+        let Ok((_, history)) = self.history(child).await else { return Ok(()) };
+        let parent = history.start.and_then(|start| start.parent);
+        let Some((parent, step)) = parent.filter(|_| history.end.is_none()) else { return Ok(()) };
+        let ended = Command::ChildEnded {
+            step,
+            child: child.clone(),
+            result: Err(StepError::Failed(Fault::unknown("the child was erased").to_string())),
+            spent: history.used,
+            at: Some(Clock::System.now()),
+            exception: None,
+        };
+        self.command(parent, &ended).await
+    }
+
     async fn resume(&self, workflow: Name) -> Result<()> {
         let (step, attempt) = self.history(&workflow).await?.1.failed_step().map_err(|why| {
             let id = &workflow.name;
             JournalError::Invalid(format!(
-                "{id:?} cannot continue, because {why}: use `mobula flows fork`"
+                "{id:?} cannot continue, because {why}: `mobula flows fork` runs its steps again from one of them, with \
+                 other keys, so that their effects are repeated"
             ))
         })?;
         self.command(workflow, &Command::Settle { step, attempt, output: None }).await
@@ -202,6 +225,12 @@ impl Journal {
                 summary.id, summary.status
             )));
         };
+        let reason = &summary.reason;
+        if reason.starts_with("in doubt:") && !reason.contains(&format!(" of step {step}, ")) {
+            return Err(JournalError::Invalid(format!(
+                "step {step} comes before the one that the status names: use `mobula flows retry`, and look again"
+            )));
+        }
         self.command(workflow, &Command::Settle { step, attempt, output }).await
     }
 

@@ -3,17 +3,19 @@
 Invariants:
 - **PWC-1** A task that is cancelled while it awaits a `once` step, a call of an entity or a child gets the
   real outcome of that first, if it has begun. The cancellation follows where the task next waits for
-  anything but a clean-up.
-- **PWC-2** If such an output goes to a task whose own result nobody can get, the workflow has a warning.
+  anything but a clean-up. It is made again to the task that it was meant for, which may await this one.
+- **PWC-2** If such an output goes to a task whose own result nobody gets, the workflow has a warning.
 """
 
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakSet
 
+from .loop import Request, Task
 from .steps import Step
 
 if TYPE_CHECKING:
@@ -25,12 +27,31 @@ ONCE_FIRST = "mobula.once ends before a cancellation"
 ALL_FIRST = "mobula.all that has begun ends before a cancellation"
 
 
+class PutOff(NamedTuple):
+    """A cancellation that has waited for an outcome, and has yet to be made again."""
+
+    request: Request
+    #: The tasks with a higher number were created after the outcome.
+    latest_task: int
+
+    def is_taken_back(self) -> bool:
+        """A timeout does that when the task leaves its block."""
+        return sys.version_info >= (3, 11) and self.request.tasks[0].cancellations() <= self.request.earlier
+
+    def would_reach(self, task: asyncio.Future[Any] | None) -> bool:
+        while isinstance(task, Task) and task.order > self.latest_task:
+            task = task.creator
+        return task in self.request.tasks
+
+
 class Cancellations:
     def __init__(self, execution: Execution) -> None:
         self.execution = execution
-        #: The tasks that have yet to get their cancellation, with the number of their cancellations.
-        self.put_off: list[tuple[asyncio.Task[Any], int]] = []
+        self.put_off: list[PutOff] = []
+        #: The tasks whose results nobody will get.
         self.unheard: WeakSet[asyncio.Future[Any]] = WeakSet()
+        #: The tasks that have got an outcome after their cancellation.
+        self.late: dict[Task, None] = {}
 
     def waits_for_all(self) -> bool:
         """Whether this history follows PWC-1 in full."""
@@ -40,6 +61,13 @@ class Cancellations:
         """Whether a cancellation of the whole workflow waits for this step, which the node ends."""
         is_certain = step.options.once or step.action == "Child" or step.cleans_up()
         return is_certain or (step.reports_outcome() and self.waits_for_all())
+
+    def begin_wait(self) -> Task | None:
+        """Returns the current task, whose earlier cancellations have been delivered or put off."""
+        task = self._current_task()
+        if task is not None:
+            task.requests, task.effect = (), None
+        return task
 
     async def outcome_of_step(self, step: Step, cancellation: asyncio.CancelledError) -> Any:
         """Only the node knows whether the step has begun. If it has not, its result is the cancellation."""
@@ -60,8 +88,9 @@ class Cancellations:
                 # The future has any other outcome, unless the node has cancelled the step.
                 if future.cancelled() and (step.number not in execution.open or not self.waits_for_all()):
                     raise cancellation from None
-        if future.exception() is None:
-            self._warn_if_unheard(step)
+        is_unheard = execution.is_closing or step.task in self.unheard or step.is_tool()
+        if is_unheard and future.exception() is None:
+            self._warn_of(step)
         self._put_off()
         return future.result()
 
@@ -82,24 +111,29 @@ class Cancellations:
         return task.result()
 
     def note_unheard(self, tasks: Iterable[asyncio.Future[Any]]) -> None:
-        """Says that nobody will get what these tasks return (PWC-2)."""
-        self.unheard.update(tasks)
+        """Says that nobody will get what these tasks return, or have returned (PWC-2)."""
+        for task in tasks:
+            self.unheard.add(task)
+            self._warn_if_effect_is_returned(task)
+
+    def warn_of_unread_results(self) -> None:
+        """For the end of the workflow, when no code can ask for them any more (PWC-2)."""
+        for task in self.late:
+            if not task.is_heard:
+                self._warn_if_effect_is_returned(task)
 
     def cancel_put_off(self) -> bool:
-        """Cancels the tasks again, unless a timeout whose block they have left has taken that back."""
-        cleaning = {step.task for step in self.execution.open.values() if step.cleans_up()}
-        due, self.put_off = self.put_off, []
-        has_cancelled = False
-        for task, count in due:
-            if _cancellations(task) < count:
-                continue
-            if task in cleaning and self.waits_for_all():
-                self.put_off.append((task, count))
-            elif task.cancel():
-                # It is still the same cancellation.
-                getattr(task, "uncancel", int)()
-                has_cancelled = True
-        return has_cancelled
+        """Cancels the tasks again. Returns whether there has been any."""
+        cleaning = [step.task for step in self.execution.open.values() if step.cleans_up()]
+        due, self.put_off = [it for it in self.put_off if not it.is_taken_back()], []
+        cancelled = set[Task]()
+        for put_off in due:
+            task = put_off.request.tasks[0]
+            if any(map(put_off.would_reach, cleaning)) and self.waits_for_all():
+                self.put_off.append(put_off)
+            elif task not in cancelled and task.cancel_again(put_off.request):
+                cancelled.add(task)
+        return bool(cancelled)
 
     def _waits_for(self, step: Step) -> bool:
         execution = self.execution
@@ -108,15 +142,23 @@ class Cancellations:
         return step.reports_outcome() and self.waits_for_all()
 
     def _put_off(self) -> None:
-        if (task := asyncio.current_task()) is not None:
-            self.put_off.append((task, _cancellations(task)))
+        if (task := self._current_task()) is None:
+            return
+        self.late[task] = None
+        latest_task = next(reversed(self.execution.loop.tasks)).order
+        # Histories of 0.4.0 have repeated only the last cancellation, and only to this task.
+        requests = task.requests if self.waits_for_all() else [Request((task,), task.cancellations() - 1)]
+        self.put_off += [PutOff(request, latest_task) for request in requests]
 
-    def _warn_if_unheard(self, step: Step) -> None:
-        if self.execution.is_closing or step.task in self.unheard:
-            place = f"step {step.number}, {step.name!r} ({step.location}),"
-            self.execution.warn(f"{place} has had its effect, but the code no longer waits for its task")
+    def _current_task(self) -> Task | None:
+        task = asyncio.current_task(self.execution.loop)
+        return task if isinstance(task, Task) else None
 
+    def _warn_if_effect_is_returned(self, task: asyncio.Future[Any]) -> None:
+        has_returned = task.done() and not task.cancelled() and task.exception() is None
+        if has_returned and isinstance(task, Task) and task.effect is not None:
+            self._warn_of(task.effect)
 
-def _cancellations(task: asyncio.Task[Any]) -> int:
-    """Before Python 3.11 nothing takes a cancellation back."""
-    return int(getattr(task, "cancelling", int)())
+    def _warn_of(self, step: Step) -> None:
+        place = f'step {step.number}, "{step.name}" ({step.location}),'
+        self.execution.warn(f"{place} has had its effect, but the code no longer waits to learn its outcome")

@@ -135,14 +135,17 @@ class Execution:
 
     async def perform(self, step: Step) -> Any:
         step.waiter = future = self.loop.create_future()
-        step.task = asyncio.current_task(self.loop)
+        step.task = task = self.cancellations.begin_wait()
         self._reach(step)
         try:
-            return await future
+            output = await future
         except asyncio.CancelledError as cancellation:
-            return await self.cancellations.outcome_of_step(step, cancellation)
+            output = await self.cancellations.outcome_of_step(step, cancellation)
         finally:
             self._abandon(step)
+        if task is not None and step.reports_outcome():
+            task.effect = step
+        return output
 
     async def continue_as_new(self, input: bytes) -> NoReturn:
         if self.is_cancelled:
@@ -150,9 +153,8 @@ class Execution:
         for step in self.open.values():
             if step.does_work():
                 place = f"{step.name!r} ({step.location})"
-                raise RuntimeError(
-                    f"it cannot continue as new while {place} runs: await or cancel that first"
-                )
+                remedy = "await or cancel that first, and wait until its task has ended"
+                raise RuntimeError(f"it cannot continue as new while {place} runs: {remedy}")
         self.end = self.end or {"Continued": input}
         # Only unloading ends this wait.
         await self.loop.create_future()
@@ -166,7 +168,10 @@ class Execution:
 
     def is_retired(self, name: str) -> bool:
         """Whether the history has a step with this name next, which the code no longer has."""
-        is_older = not self.patched(f"retired {name}")
+        # An older workflow can come here again with this code, and the next step is then a live one.
+        is_older = not (
+            self.patched(f"retired {name}") or self.patched(f"retired {name} at {self.reached + 1}")
+        )
         return is_older and self.reached < len(self.recorded) and self.recorded[self.reached] == name
 
     def publish(self, name: str, value: bytes) -> None:
@@ -246,7 +251,7 @@ class Execution:
         if found is None:
             return
         if isinstance(found.waiter, Timer):
-            self.loop.fire(found.waiter)
+            self.loop.fire(found.waiter, fields.get("elapsed_ms") is not None)
         elif found.waiter is not None and not found.waiter.done():
             self._settle(found, found.waiter, outcome, fields)
 
@@ -328,6 +333,7 @@ class Execution:
             if [task for task in list(self.loop.tasks) if task.cancel()]:
                 return True
         if not self.loop.tasks:
+            self.cancellations.warn_of_unread_results()
             self.end = self.outcome
         return False
 

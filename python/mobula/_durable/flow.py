@@ -286,6 +286,10 @@ class Flow:
         """For adapters: a replay compares these in place of the arguments of the step."""
         return Flow(self._execution, self._options._replace(depends_on=arguments))
 
+    def _asking_about(self, key: str) -> Flow:
+        """For adapters: a step in doubt shows this key in place of its own, which nobody has received."""
+        return Flow(self._execution, self._options._replace(sent_key=key))
+
     def _warn(self, text: str) -> None:
         """For adapters: adds a lasting warning to the status of the workflow."""
         self._execution.warn(text)

@@ -6,17 +6,20 @@ import asyncio
 import itertools
 import logging
 from collections import deque
-from collections.abc import Awaitable, Iterable, Iterator
+from collections.abc import Awaitable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Callable, NoReturn, Protocol
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple, NoReturn, Protocol
 
 if TYPE_CHECKING:
     from .cancellations import Cancellations
     from .randomness import Draws
+    from .steps import Step
 
 log = logging.getLogger("mobula.workflows")
+
+TIME_RESOLUTION_S = 0.001
 
 
 class Owner(Protocol):
@@ -46,13 +49,59 @@ class Future(asyncio.Future):  # type: ignore[type-arg]
         return self.order
 
 
+class Request(NamedTuple):
+    """One call of `cancel`."""
+
+    #: The task that was cancelled, and each one to which asyncio has passed that on.
+    tasks: tuple[Task, ...]
+    #: The number of cancellations that the first of them had before.
+    earlier: int
+
+
 class Task(asyncio.Task):  # type: ignore[type-arg]
-    def __init__(self, coroutine: Any, order: int, **options: Any) -> None:
-        self.order = order
-        super().__init__(coroutine, **options)
+    #: The cancellation that a task which awaits this one is passing on.
+    passed_on: Request | None = None
+    #: The cancellations that have reached it in its present wait.
+    requests: tuple[Request, ...] = ()
+    #: Its latest step, if that has had an effect which the code must learn of.
+    effect: Step | None = None
+    #: Whether any code has asked for its result.
+    is_heard = False
+
+    def __init__(self, coroutine: Any, order: int, loop: Loop, **options: Any) -> None:
+        self.order, self.creator = order, asyncio.current_task(loop)
+        super().__init__(coroutine, loop=loop, **options)
 
     def __hash__(self) -> int:
         return self.order
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        self.is_heard = True
+        return super().__await__()
+
+    def result(self) -> Any:
+        self.is_heard = True
+        return super().result()
+
+    def cancel(self, *args: Any, **options: Any) -> bool:
+        tasks, earlier = self.passed_on or ((), self.cancellations())
+        request, self.passed_on = Request((*tasks, self), earlier), None
+        if isinstance(awaited := getattr(self, "_fut_waiter", None), Task):
+            awaited.passed_on = request
+        else:
+            self.requests += (request,)
+        return super().cancel(*args, **options)
+
+    def cancel_again(self, request: Request) -> bool:
+        """It counts as the same cancellation."""
+        self.passed_on = request._replace(tasks=())
+        if is_cancelled := self.cancel():
+            getattr(self, "uncancel", int)()
+        return is_cancelled
+
+    def cancellations(self) -> int:
+        """Before Python 3.11 they are not counted, and nothing takes one back."""
+        return int(getattr(self, "cancelling", int)())
 
 
 class Timer(asyncio.TimerHandle):
@@ -88,8 +137,10 @@ class Loop(asyncio.AbstractEventLoop):
             if not handle.cancelled():
                 handle._run()
 
-    def fire(self, timer: Timer) -> None:
-        self.now = max(self.now, timer.when())
+    def fire(self, timer: Timer, has_recorded_time: bool) -> None:
+        # The duration may have been edited since, so it only makes up for the rounding of a recorded time.
+        if not has_recorded_time or timer.when() <= self.now + TIME_RESOLUTION_S:
+            self.now = max(self.now, timer.when())
         self.ready.append(timer)
 
     def call_soon(self, callback: Any, *args: Any, context: Context | None = None) -> asyncio.Handle:  # type: ignore[override]
@@ -192,6 +243,7 @@ async def _wait_for(fut: Awaitable[Any], timeout: float | None) -> Any:
         return await fut
     task, owner = asyncio.ensure_future(fut), running_owner()
     assert owner is not None
+    owner.cancellations.begin_wait()
     try:
         await asyncio.wait([task], timeout=timeout)
         is_late = task.cancel()

@@ -40,6 +40,8 @@ class Options(NamedTuple):
     settled_by: Callable[[Any], Any] | None = None
     #: What is compared in place of the arguments.
     depends_on: tuple[Any, ...] | None = None
+    #: The key of the earlier call about which this step only asks.
+    sent_key: str | None = None
 
     def for_node(self) -> dict[str, Any]:
         """Only the options that are set, since encoding them is a good part of what a step costs."""
@@ -54,6 +56,7 @@ class Options(NamedTuple):
             "reserve": self.reserve or None,
             "despite_cancel": self.despite_cancel or None,
             "queue": self.queue and self.queue._for_node(),
+            "sent_key": self.sent_key,
         }
         return {name: value for name, value in options.items() if value is not None}
 
@@ -119,6 +122,10 @@ class Step:
     def reports_outcome(self) -> bool:
         """Whether the code learns how it has ended once it has begun, whatever is cancelled."""
         return self.runs_once() or self.action in ("Call", "Child")
+
+    def is_tool(self) -> bool:
+        """Whether an agent framework gets its output, which drops that when it is cancelled."""
+        return self.options.settled_by is not None
 
     def cleans_up(self) -> bool:
         return self.options.despite_cancel and not isinstance(self.waiter, Timer)

@@ -65,11 +65,6 @@ class Doubt(NamedTuple):
     reason: str
     sent_key: str = ""
 
-    def explained(self, text: str) -> str:
-        """The status of a workflow also shows the key of the step that asks, which nobody has received."""
-        key = f"the key {self.sent_key}" if self.sent_key else "the key of the step `graph` that made it"
-        return f"this step only asks, so look for {key}, which the call of {self.name!r} has had: {text}"
-
 
 class Records:
     def __init__(self, thread: str, superstep: int, codec: GraphValues) -> None:
@@ -129,10 +124,12 @@ class Records:
             try:
                 return self.stored(values.decode_sent(values.packed(value), kind, is_new=True))
             except Exception as error:
-                raise InDoubt(doubt.explained(described(error))) from error
+                raise InDoubt(described(error)) from error
 
         asking = flow.options(name=doubt.name, once=True)._settled_by(convert)
-        outcome = await asking._depending_on(doubt.reason).step(_ask, doubt.explained(doubt.reason))
+        # Records of release 0.4.0 lack the key.
+        asking = asking._asking_about(doubt.sent_key or "of the step `graph` that made the call")
+        outcome = await asking.step(_ask, doubt.reason)
         await flow.options(name="settle graph").step(self._record, doubt, outcome)
 
     async def _record(self, doubt: Doubt, outcome: list[Any]) -> None:

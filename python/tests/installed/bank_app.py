@@ -222,3 +222,41 @@ def pay_card(cents: int, to: str) -> None:
 @mobula.workflow("bank.card/1")
 async def card(flow: mobula.Flow) -> None:
     await flow.options(once=True).step(pay_card, 500, to="anna")
+
+
+@mobula.workflow("bank.reminder/1", keep=float("inf"))
+async def reminder(flow: mobula.Flow) -> str:
+    """In the fixture `notes-1.sqlite`, the sleep has begun with a duration of five seconds."""
+    await flow.options(retries=0).step(refuse_first_attempt)
+    await flow.sleep(36_500 * DAY)
+    return "reminded"
+
+
+def refuse_first_attempt() -> None:
+    if mobula.current_step().attempt == 1:
+        raise ConnectionError
+
+
+@mobula.workflow("bank.shipment/1")
+async def shipment(flow: mobula.Flow, folder: Path) -> str:
+    """Fails while another task is about to reach a further step."""
+
+    async def bill() -> None:
+        await flow.options(once=True).step(note, folder, "bill")
+        await flow.step(say, "billed")
+
+    shipping = asyncio.wait_for(flow.options(retries=0).step(refuse_first_attempt), 1_000)
+    await asyncio.gather(shipping, bill())
+    return "shipped"
+
+
+def pay_late(folder: Path) -> str:
+    note(folder, "late")
+    raise ConnectionError
+
+
+@mobula.workflow("bank.pair/1")
+async def pair(flow: mobula.Flow, folder: Path) -> list[str]:
+    """Its second step is in doubt before its first."""
+    once = flow.options(once=True, returns=str)
+    return list(await asyncio.gather(once.step(pay_late, folder), once.step(pay_card, 5, to="ben")))

@@ -81,7 +81,7 @@ class Entities(WithJournal):
             self.assertRaisesRegex(mobula.EntityFailed, why, call, argument)
         self.assertRaisesRegex(mobula.SerializationError, "`cents` of `deposit`", account.deposit, "five")
         self.assertRaisesRegex(TypeError, "`deposit`: missing", account.deposit)
-        self.assertRaisesRegex(AttributeError, "it has deposit", getattr, account, "withdraw")
+        self.assertRaisesRegex(AttributeError, "it has deposit", getattr, account, "borrow")
         self.assertEqual((account.deposit(0), Account.at("lucky").deposit(0)), (0, 0))
 
     def test_the_exceptions_of_entities_and_children_keep_their_class_and_their_fields(self):
@@ -89,7 +89,7 @@ class Entities(WithJournal):
             bank_app.refusals.start("refusals").result(PATIENCE_S),
             [
                 "5 missing: NotCovered: not covered",
-                "7 missing: step 'withdraw': NotCovered: not covered",
+                "7 missing: step 'bank.account.withdraw': NotCovered: not covered",
                 "('too much',): ValueError: too much",
             ],
         )
@@ -111,6 +111,16 @@ class Entities(WithJournal):
             mobula.WorkflowStuck, "in doubt", bank_app.card.start("card").result, PATIENCE_S
         )
         self.assertIn("arguments: 500, to='anna'", self.flows("show", "card"))
+
+    def test_of_several_steps_in_doubt_the_one_that_is_named_is_settled(self):
+        (self.folder / "hold late").touch()
+        run = bank_app.pair.start("pair", self.folder)
+        eventually(lambda: "arguments: 5" in self.flows("show", "pair"))
+        (self.folder / "hold late").unlink()
+        for name in "pay_late", "pay_card":
+            eventually(lambda name=name: run.status().status == "stuck" and name in run.status().reason)
+            self.flows("settle", "pair", "--done", json.dumps(name))
+        self.assertEqual(run.result(PATIENCE_S), ["pay_late", "pay_card"])
 
     def test_messages_timers_and_workflows_follow_from_a_transaction(self):
         sender, receiver = Account.at("sender"), Account.at("receiver")
@@ -167,6 +177,17 @@ class Workflows(WithJournal):
         self.assertIn(b'"value": {"then": [2]}', asyncio.run(body(None)))
         self.assertIn(b"event: error", asyncio.run(body("five")))
         self.assertRaisesRegex(mobula.WorkflowError, "item 2 is not a valid str", list, run.read(kind=str))
+
+    def test_a_failed_run_continues_with_its_other_tasks_and_its_stream(self):
+        (self.folder / "hold bill").touch()
+        run = bank_app.shipment.start("shipment", self.folder)
+        eventually(lambda: "ConnectionError" in self.flows("show", "shipment"))
+        (self.folder / "hold bill").unlink()
+        self.assertEqual([it.value for it in run.read()], ["failed"])
+        self.flows("retry", "shipment")
+        eventually(lambda: run.status().status == "completed")
+        self.assertEqual([it.value for it in run.read(1)], ["billed", "completed"])
+        self.assertEqual(notes(self.folder), ["bill"])
 
     def test_a_signal_arrives_as_its_own_class_and_ambiguous_json_is_refused(self):
         run = review.start("review")
@@ -258,6 +279,24 @@ class Stored(TestCase):
         self.assertEqual([it.value for it in tally.at("tally").read()], [1, 2, "completed"])
         self.assertEqual(tally.at("tally").result(), 3)
         self.assertTrue(payday.unschedule("far"))
+
+    def test_a_deadline_a_retry_a_doubt_and_a_pause_are_read_from_their_first_format(self):
+        journal = self.folder / "bank.db"
+        shutil.copy(Path(__file__).parents[1] / "fixtures/notes-1.sqlite", journal)
+        mobula.init(journal=journal, cpus=1)
+        self.addCleanup(mobula.shutdown)
+        self.assertEqual(bank_app.reminder.at("reminder").result(PATIENCE_S), "reminded")
+        flows = [find_binary(), "flows", f"--journal={journal}"]
+        self.assertIn(b"schedule daily: paused", subprocess.check_output(flows))
+        self.assertIn(b"arguments: 500, to='anna'", subprocess.check_output([*flows, "show", "card"]))
+
+    def test_a_node_has_imported_its_app_before_the_first_call(self):
+        lines = ["import mobula, os, pathlib", "pathlib.Path(f'{os.getpid()}.pid').touch()"]
+        lines += ["@mobula.entity('probe')", "class Probe:", "    def pid(self) -> int: return os.getpid()"]
+        lines += ["if __name__ == '__main__':", "    mobula.init(journal='p.db', cpus=1)"]
+        lines += ["    imported = os.listdir()", "    assert f'{Probe.at(\"a\").pid()}.pid' in imported"]
+        (self.folder / "probe.py").write_text("\n".join(lines))
+        subprocess.run([sys.executable, "probe.py"], cwd=self.folder, timeout=PATIENCE_S, check=True)
 
     def test_older_code_keeps_the_fields_that_it_does_not_know(self):
         def run(field, call):

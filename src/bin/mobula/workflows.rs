@@ -21,6 +21,9 @@ pub(crate) struct WorkflowArgs {
     app: Vec<String>,
     #[command(flatten)]
     storage: JournalFlags,
+    /// Show the inputs and results of workflows in the dashboard, to every observer of the cluster.
+    #[arg(long, requires = "app")]
+    show_values: bool,
     /// A folder of a script's `sys.path`.
     #[arg(long, hide = true)]
     app_folder: Vec<String>,
@@ -99,7 +102,8 @@ impl WorkflowArgs {
             Fault::new("workflows need a journal: name it with --journal or MOBULA_JOURNAL")
         })?;
         let options = self.storage.journal_key.iter().fold(options, JournalOptions::key_file);
-        Ok(python::host_workflows(Durable::new(options.open(location).await?), app))
+        let durable = Durable::new(options.open(location).await?).show_values(self.show_values);
+        Ok(python::host_workflows(durable, app))
     }
 
     /// Replays the open workflows of the journal with the app, and returns the findings as JSON.

@@ -112,7 +112,7 @@ impl Journal {
         Ok(page)
     }
 
-    /// Stores an addition to the budget of an open workflow.
+    /// Stores an addition to the budget of a workflow that is open, or can continue after its failure.
     pub(crate) async fn fund(&self, workflow: Name, funds: Funds) -> Result<(), WorkflowError> {
         let (_, history) = self.history(&workflow).await?;
         let budget = &history.start.as_ref().ok_or(WorkflowError::NotFound)?.budget;
@@ -121,7 +121,7 @@ impl Journal {
             let why = format!("its budget has no {unit:?}, but only {units:?}");
             return Err(WorkflowError::Invalid(why));
         }
-        if history.end.is_some() {
+        if !history.takes_funds() {
             return if history.has_funds(&funds) { Ok(()) } else { Err(WorkflowError::Ended) };
         }
         Ok(self.command(workflow, &Command::Fund(funds)).await?)

@@ -10,6 +10,7 @@ use crate::store::sql;
 use crate::workflow::format::Command;
 use crate::workflow::history::History;
 use crate::workflow::protocol::{WorkflowError, admit};
+use crate::workflow::versions::unversioned;
 
 /// Stores a start or a signal for the next host. Returns the input of the workflow if a start has another one.
 pub(super) async fn store(
@@ -20,7 +21,9 @@ pub(super) async fn store(
     let journal = &runtime.journal;
     let (workflow, mut history) = match journal.find(workflow.clone()).await {
         Ok(found) => (found.clone(), journal.history(&found).await?.1),
-        Err(WorkflowError::NotFound) => (workflow, History::default()),
+        Err(WorkflowError::NotFound) => {
+            (stored_version(journal, &workflow).await?.unwrap_or(workflow), History::default())
+        }
         Err(error) => return Err(error),
     };
     for earlier in stored_commands(journal, &workflow).await? {
@@ -40,6 +43,17 @@ pub(super) async fn store(
     }
     runtime.wake(workflow);
     Ok(None)
+}
+
+/// Returns the version of the kind for which the oldest request with this id waits.
+async fn stored_version(journal: &Journal, Name { kind, name }: &Name) -> Result<Option<Name>> {
+    let query = sql!(
+        "SELECT kind FROM mobula_message WHERE name = $1 AND due_at IS NOT NULL ORDER BY id",
+        &**name
+    );
+    let kinds: Vec<_> = journal.select(query, |row| Ok(row.text(0)?.to_owned())).await?;
+    let version = kinds.iter().find(|other| unversioned(other) == unversioned(kind));
+    Ok(version.map(|version| Name::new(version, name)))
 }
 
 async fn stored_commands(journal: &Journal, workflow: &Name) -> Result<Vec<Command>> {

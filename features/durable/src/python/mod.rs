@@ -11,15 +11,16 @@ use std::path::{Path, PathBuf};
 
 use mobula_actors::Fault;
 use mobula_environments::{Launch, Work};
-use mobula_node::NodeConfig;
+use mobula_node::{Node, NodeConfig};
 
 #[cfg(feature = "test-util")]
 pub use self::crash_test::crash_test;
 use self::map::Map;
 pub use self::requests::answer_driver;
+use crate::context::States;
 use crate::service::Durable;
 pub use crate::workflow::python::App;
-use crate::workflow::python::{Declared, Pool, Source, add_hosts};
+use crate::workflow::python::{Declared, Pool, Source, Workers, add_hosts};
 
 /// Python code that has been imported once, and what it declares.
 #[derive(Debug)]
@@ -59,7 +60,17 @@ pub fn host_workflows(durable: Durable, app: Option<LoadedApp>) -> Durable {
         durable = durable.witness_file(file);
     }
     let Some(LoadedApp { app, declared, launch, .. }) = app else { return durable };
+    if declared.is_empty() {
+        return durable;
+    }
     add_hosts(durable, &declared, Source::Pool(Box::new(Pool::new(launch, app))))
+}
+
+/// Imports the app of a node that has one, before anything needs it.
+pub(crate) fn preload(states: &States, node: &Node) {
+    if let Some(workers) = states.iter().find_map(|state| state.clone().downcast().ok()) {
+        Workers::preload(workers, node.clone());
+    }
 }
 
 fn witness_file_under_launcher() -> Option<PathBuf> {

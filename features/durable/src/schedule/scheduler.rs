@@ -21,6 +21,8 @@ use crate::workflow::format::{Amounts, Command, Start};
 /// A schedule has one of these two timers, by which it is listed. The second never fires.
 const NEXT: &str = "next";
 const PAUSED: &str = "paused";
+/// The timer with which backfills go on.
+const BACKFILL: &str = "backfill";
 /// How often a schedule that waits for an open run looks at it.
 const OVERLAP_INTERVAL: Duration = Duration::from_secs(10);
 const BACKFILL_RUNS_MAX: usize = 10_000;
@@ -33,6 +35,9 @@ pub(crate) struct Scheduler {
     due: Millis,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_paused: bool,
+    /// The ranges of past times that have yet to run. They belong to the times of this plan.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    backfills: Vec<(Millis, Millis)>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -55,6 +60,7 @@ pub(crate) enum SchedulerMsg {
     Ask(Change, Reply<Result<(), String>>),
     /// The same as a stored message, which has been checked.
     Change(Change),
+    BackfillDue,
 }
 protocol!(SchedulerMsg = "mobula.schedule/1", cold);
 
@@ -75,6 +81,7 @@ pub(crate) enum SchedulerEvent {
     Planned(Option<Plan>),
     Due(Millis),
     Paused(bool),
+    Backfills(Vec<(Millis, Millis)>),
 }
 
 impl Entity for Scheduler {
@@ -86,10 +93,14 @@ impl Entity for Scheduler {
         match event {
             SchedulerEvent::Planned(plan) => {
                 self.is_paused &= plan.is_some();
+                if !plan.as_ref().is_some_and(|plan| self.has_times_of(plan)) {
+                    self.backfills.clear();
+                }
                 self.plan = plan;
             }
             SchedulerEvent::Due(at) => self.due = at,
             SchedulerEvent::Paused(is_paused) => self.is_paused = is_paused,
+            SchedulerEvent::Backfills(ranges) => self.backfills = ranges,
         }
     }
 
@@ -121,6 +132,7 @@ impl Entity for Scheduler {
                 tx.reply(reply, checked.map(drop));
             }
             SchedulerMsg::Change(change) => self.change(change, tx).await?,
+            SchedulerMsg::BackfillDue => self.fill_in(self.backfills.clone(), tx).await?,
         }
         Ok(())
     }
@@ -146,10 +158,13 @@ impl Scheduler {
         }
     }
 
+    fn has_times_of(&self, plan: &Plan) -> bool {
+        self.plan.as_ref().is_some_and(|it| (&it.pattern, &it.zone) == (&plan.pattern, &plan.zone))
+    }
+
     /// A time that was missed still counts if the times stay the same.
     fn due_with(&self, plan: &Plan, now: Millis) -> Result<Millis, String> {
-        let has_same_times = |it: &Plan| (&it.pattern, &it.zone) == (&plan.pattern, &plan.zone);
-        if !self.is_paused && self.plan.as_ref().is_some_and(has_same_times) {
+        if !self.is_paused && self.has_times_of(plan) {
             return Ok(self.due);
         }
         let next = plan.times()?.after(now);
@@ -187,17 +202,32 @@ impl Scheduler {
             }
             Change::Pause | Change::Resume => {}
             Change::Backfill { from, to } => {
-                let (starts, pause) = match plan.overlap {
-                    Overlap::Allow => (STARTS_AT_A_TIME, Duration::ZERO),
-                    _ => (usize::from(!plan.would_overlap(tx).await?), OVERLAP_INTERVAL),
-                };
-                let mut rest = times.between(from, to);
-                rest.by_ref().take(starts).try_for_each(|time| plan.start(time, tx))?;
-                if let Some(from) = rest.next() {
-                    let rest = SchedulerMsg::Change(Change::Backfill { from, to });
-                    tx.remind(&format!("backfill {from} {to}"), pause, rest)?;
-                }
+                self.fill_in([&self.backfills[..], &[(from, to)]].concat(), tx).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Starts the next runs of the first range, and stores what is left.
+    async fn fill_in(
+        &self,
+        mut ranges: Vec<(Millis, Millis)>,
+        tx: &mut Tx<Self>,
+    ) -> Result<(), Fault> {
+        let (Some(plan), Some(&(from, to))) = (&self.plan, ranges.first()) else { return Ok(()) };
+        let (starts, pause) = match plan.overlap {
+            Overlap::Allow => (STARTS_AT_A_TIME, Duration::ZERO),
+            _ => (usize::from(!plan.would_overlap(tx).await?), OVERLAP_INTERVAL),
+        };
+        let times = plan.times().map_err(Fault::permanent)?;
+        let mut rest = times.between(from, to);
+        rest.by_ref().take(starts).try_for_each(|time| plan.start(time, tx))?;
+        ranges.splice(..1, rest.next().map(|from| (from, to)));
+        if !ranges.is_empty() {
+            tx.remind(BACKFILL, pause, SchedulerMsg::BackfillDue)?;
+        }
+        if ranges != self.backfills {
+            tx.persist(SchedulerEvent::Backfills(ranges));
         }
         Ok(())
     }

@@ -1,17 +1,20 @@
 //! What the dashboard shows of one workflow or entity.
 //!
-//! Inputs, results and state are left out, because observers of a cluster need not be allowed to read
-//! its journal.
+//! Observers of a cluster need not be allowed to read its journal, so inputs and results appear only with
+//! [`Durable::show_values`].
 
 use mobula_node::{StatusTable, StatusValue};
 
+use super::Durable;
 use super::status::time;
 use crate::error::Result;
 use crate::host::Host;
 use crate::inspect::{StepReport, WorkflowReport};
-use crate::journal::Journal;
 use crate::status::Status;
 use crate::store::{Row, sql};
+
+/// A longer value is cut. `mobula flows show` prints it whole.
+const SHOWN_CHARACTERS_MAX: usize = 500;
 
 /// What the journal says about an entity without reading its records.
 struct Entity {
@@ -25,14 +28,16 @@ struct Entity {
 
 /// Returns an error or no tables if the journal has no actor of this kind and name.
 pub(super) async fn tables(
-    journal: &Journal,
+    Durable { journal, shows_values, .. }: &Durable,
     host: &dyn Host,
     name: &str,
 ) -> Result<Vec<StatusTable>> {
     let kind = host.kind();
     if host.is_workflow() {
         let report = journal.report(kind, name).await?;
-        let tables = [Some(workflow(&report)), warnings(&report), Some(steps(&report))];
+        let values = shows_values.then(|| values(&report));
+        let summary = workflow(&report, *shows_values);
+        let tables = [Some(summary), warnings(&report), Some(steps(&report)), values];
         return Ok(tables.into_iter().flatten().collect());
     }
     let query = sql!(
@@ -76,7 +81,10 @@ impl Entity {
     }
 }
 
-fn workflow(WorkflowReport { summary, used, .. }: &WorkflowReport) -> StatusTable {
+fn workflow(
+    WorkflowReport { summary, used, .. }: &WorkflowReport,
+    shows_values: bool,
+) -> StatusTable {
     let columns = ["Kind", "Status", "Reason", "Since", "Used", "Input and results"];
     let used: Vec<_> = used.iter().map(|(unit, amount)| format!("{amount} {unit}")).collect();
     let mut table = StatusTable::new("Workflow", columns);
@@ -86,7 +94,7 @@ fn workflow(WorkflowReport { summary, used, .. }: &WorkflowReport) -> StatusTabl
         summary.reason.as_str().into(),
         summary.since_ms.map(time).into(),
         used.join(", ").into(),
-        "`mobula flows show` prints them".into(),
+        if shows_values { "below" } else { "`mobula flows show` prints them" }.into(),
     ]);
     table
 }
@@ -112,4 +120,24 @@ fn steps(report: &WorkflowReport) -> StatusTable {
         table.push([number, description.as_str().into(), time(*reached_ms), attempts, outcome]);
     }
     table
+}
+
+/// Of the arguments of steps, the journal has only those of a step that has been in doubt.
+fn values(report: &WorkflowReport) -> StatusTable {
+    let mut table = StatusTable::new("Inputs and results", ["Of", "Input", "Result"]);
+    let of_workflow = "the workflow".into();
+    table.push([of_workflow, shown(Some(&report.input)), shown(report.output.as_ref())]);
+    for StepReport { number, description, arguments, output, .. } in report.steps.iter().rev() {
+        let of_step = format!("step {number}, {description}").into();
+        table.push([of_step, shown(arguments.as_ref()), shown(output.as_ref())]);
+    }
+    table
+}
+
+fn shown(value: Option<&impl ToString>) -> StatusValue {
+    let mut text = value.map(ToString::to_string).unwrap_or_default();
+    if let Some((end, _)) = text.char_indices().nth(SHOWN_CHARACTERS_MAX) {
+        text.replace_range(end.., "…");
+    }
+    text.into()
 }

@@ -60,6 +60,7 @@ pub struct Durable {
     scan_interval: Duration,
     sink_backlog: u64,
     witness_file: Option<PathBuf>,
+    shows_values: bool,
     started: OnceLock<Started>,
     /// `mobula check` asks for findings once for each version that runs.
     is_checked: AtomicBool,
@@ -85,6 +86,7 @@ impl Durable {
             scan_interval: SCAN_INTERVAL,
             sink_backlog: SINK_BACKLOG_DEFAULT,
             witness_file: None,
+            shows_values: false,
             started: OnceLock::new(),
             is_checked: AtomicBool::new(false),
         }
@@ -199,6 +201,13 @@ impl Durable {
         self
     }
 
+    /// Shows the input and the results of a workflow on its page in the dashboard (default `false`). Every
+    /// observer of the cluster can then read them, also one that may not read the journal.
+    pub fn show_values(mut self, shows: bool) -> Self {
+        self.shows_values = shows;
+        self
+    }
+
     /// Replaces the system clock for timers, for tests. Fences and leases do not depend on it.
     pub fn clock(mut self, now: fn() -> SystemTime) -> Self {
         self.clock = Clock::Injected(now);
@@ -268,7 +277,10 @@ impl Extension for Durable {
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
         check_range("lease_duration", self.lease_duration, LEASE_DURATION_MIN, LEASE_DURATION)?;
         check_range("scan_interval", self.scan_interval, SCAN_INTERVAL_MIN, SCAN_INTERVAL)?;
-        let started = Started::new(self, &node.upgrade().ok_or(NoNode)?).await?;
+        let node = node.upgrade().ok_or(NoNode)?;
+        let started = Started::new(self, &node).await?;
+        #[cfg(feature = "python")]
+        crate::python::preload(&self.states, &node);
         self.started.get_or_init(|| started);
         Ok(())
     }
@@ -314,8 +326,7 @@ impl Extension for Durable {
             let kinds = started.runtime.kinds_with(name).await;
             let hosts = kinds.iter().filter_map(|kind| started.hosts.get(kind));
             let hosts = hosts.filter(|host| host.projects().is_none() && owns(host.kind()));
-            let reads: Vec<_> =
-                hosts.map(|host| details::tables(&self.journal, &**host, name)).collect();
+            let reads: Vec<_> = hosts.map(|host| details::tables(self, &**host, name)).collect();
             join_all(reads).await
         };
         let tables = tokio::time::timeout(status::LIST_TIMEOUT, reads).await;

@@ -49,7 +49,9 @@ impl Flow {
     /// # }
     /// ```
     pub fn retired(&mut self, name: &str) -> BoxFuture<'_, ()> {
-        let is_older = !self.patched(&format!("retired {name}"));
+        // An older workflow can come here again with this code, and the next step is then a live one.
+        let is_older = !self.patched(&format!("retired {name}"))
+            && !self.patched(&format!("retired {name} at {}", self.steps + 1));
         let history = &self.execution.state().history.steps;
         let next = history.get(&(self.steps + 1));
         let is_recorded = is_older && next.is_some_and(|step| step.site.title() == name);

@@ -83,6 +83,8 @@ pub(super) struct State {
     pub(super) new_patches: BTreeSet<String>,
     /// The patches of the history that this run of the code has asked for.
     pub(super) known_patches: BTreeSet<String>,
+    /// The step that the reason for being stuck names as in doubt.
+    pub(super) named_doubt: Option<u32>,
     /// Whether the workflow has to leave this node once its running attempts have ended.
     pub(super) evicted: bool,
     /// The code waits until the driver has read the stored messages once more.

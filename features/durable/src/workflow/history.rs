@@ -77,6 +77,8 @@ pub(crate) struct StepState {
     reached_with: u64,
     /// When its wait ends. Release 0.4.0 has not recorded this.
     pub(crate) deadline: Option<Millis>,
+    /// What its wait had left when the workflow failed, if that has been continued.
+    pub(crate) time_left: Option<Millis>,
     /// Its arguments as text, if it has been in doubt.
     pub(crate) shown_arguments: Option<String>,
     pub(crate) progress: Progress,
@@ -136,6 +138,7 @@ impl History {
                     reached_at: at,
                     reached_with: self.length,
                     deadline: None,
+                    time_left: None,
                     shown_arguments: None,
                     progress: Progress::default(),
                 };
@@ -208,12 +211,15 @@ impl History {
                 (self.failed_step() == Ok((step, attempt)))
                     .then_some(Entry::Settled { step, output: None })
             }
+            Command::Fund(funds) if self.start.is_some() && self.takes_funds() => {
+                (!self.has_funds(&funds)).then_some(Entry::Funded(funds))
+            }
             _ if self.start.is_none() || self.end.is_some() => None,
             Command::Signal(signal) => {
                 (!self.has_seen(&signal)).then_some(Entry::Signalled(signal))
             }
             Command::Cancel => (!self.cancelled).then_some(Entry::Cancelled),
-            Command::Fund(funds) => (!self.has_funds(&funds)).then_some(Entry::Funded(funds)),
+            Command::Fund(_) => None,
             Command::ChildEnded { step, child, result, spent, at, exception } => {
                 let progress = self.progress(step);
                 (progress.open.is_some() && progress.child == Some(child))

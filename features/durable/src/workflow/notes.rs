@@ -55,7 +55,10 @@ impl Execution {
         if let Some(deadline) = known.deadline {
             return deadline;
         }
-        let deadline = known.reached_at.saturating_add(duration);
+        let deadline = match known.time_left {
+            Some(left) => self.runtime.clock.now().saturating_add(left),
+            None => known.reached_at.saturating_add(duration),
+        };
         if known.progress.result.is_none() {
             state.record(Note::Deadline(deadline).before(step));
         }

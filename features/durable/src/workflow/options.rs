@@ -38,6 +38,8 @@ pub(super) struct Options {
     pub(super) is_withdrawn: Option<Arc<AtomicBool>>,
     /// The arguments as text, which is recorded if the step is ever in doubt.
     pub(super) shown_arguments: Option<String>,
+    /// For a step that only asks what has become of an earlier call, the key that this call has had.
+    pub(super) sent_key: Option<String>,
 }
 
 impl Options {

@@ -58,7 +58,7 @@ impl Step<'_> {
                 state.record(Note::Arguments(&storable(arguments)).before(step));
             }
         }
-        let key = execution.key(step);
+        let key = options.sent_key.clone().unwrap_or_else(|| execution.key(step));
         let doubt = format!(
             "in doubt: attempt {attempt} of step {step}, {site}, began with the key {key}, and its outcome is unknown"
         );
@@ -71,7 +71,14 @@ impl Step<'_> {
             None if stored.starts_with(&doubt) => stored,
             None => format!("{doubt}\n{remedy}"),
         };
-        execution.get_stuck(reason).await
+        {
+            // Of several attempts in doubt, the first step's is settled first, whichever has ended first.
+            let mut state = execution.state();
+            if state.stuck.is_none() || state.named_doubt.is_some_and(|named| step < named) {
+                (state.stuck, state.named_doubt) = (Some(reason), Some(step));
+            }
+        }
+        std::future::pending().await
     }
 }
 

@@ -58,6 +58,11 @@ impl Stream {
         }
     }
 
+    /// Fills the position at which readers have seen the end, with an event that takes back no item.
+    pub(super) fn pass_end(&mut self) {
+        self.push(StreamEvent::Retry { writer: self.end() + 1 });
+    }
+
     /// Returns the next events after a position. `ended` is the status of a workflow that has ended.
     pub(super) fn page(&self, after: u64, ended: Option<Status>) -> Page {
         let mut page =

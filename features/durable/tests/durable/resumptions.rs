@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::Fault;
-use mobula_durable::{DurableBuilder, DurableNode, Status, StepRun, WorkflowError};
+use mobula_durable::{Durable, DurableBuilder, DurableNode, Status, StepRun, WorkflowError};
 use mobula_node::{Member, Standing};
 use parking_lot::Mutex;
 
@@ -61,6 +61,42 @@ async fn a_failure_that_has_been_compensated_stays() {
     in_time(node.workflow::<Shipping>("1").start(1).await.unwrap().result()).await.unwrap_err();
     let refusal = database.journal().await.retry("test.shipping/1", "1").await.unwrap_err();
     assert!(refusal.to_string().contains("it has gone on to further steps"), "{refusal}");
+}
+
+workflow!(Costly = "test.costly/1", |flow, n| {
+    Ok(flow.reserve("tokens", 400).step("ask", async |_| Ok(n)).await?)
+});
+
+#[tokio::test]
+async fn a_workflow_that_has_failed_for_its_budget_can_get_more() {
+    let database = Database::sqlite();
+    let (node, journal) =
+        (database.quick_node(Durable::workflow::<Costly>).await, database.journal().await);
+    let costly = node.workflow::<Costly>("1").budget("tokens", 100).start(7).await.unwrap();
+    in_time(costly.result()).await.unwrap_err();
+    costly.add_budget("more", "tokens", 300).await.unwrap();
+    journal.retry("test.costly/1", "1").await.unwrap();
+    listed(&journal, Status::Completed).await;
+    assert_eq!(costly.result().await, Ok(7));
+}
+
+workflow!(Parent = "test.parent/1", |flow, n| {
+    Ok(flow.child::<Sum>(n).await.map_or_else(|error| u64::from(error.is_unknown()), |_| 0))
+});
+
+#[tokio::test]
+async fn a_parent_learns_that_its_child_was_erased() {
+    let database = Database::sqlite();
+    let node = database.quick_node(|it| it.workflow::<Parent>().workflow::<Sum>()).await;
+    let (parent, journal) =
+        (node.workflow::<Parent>("1").start(0).await.unwrap(), database.journal().await);
+    let child = async || {
+        let actors = journal.overview(10).await.unwrap().actors;
+        actors.into_iter().find(|it| it.kind == "test.sum/1" && it.status == Status::Waiting)
+    };
+    eventually(async || child().await.is_some()).await;
+    assert!(journal.erase("test.sum/1", &child().await.unwrap().id).await.unwrap());
+    assert_eq!(in_time(parent.result()).await, Ok(1));
 }
 
 workflow!(Sum = "test.sum/1", |flow, first| {

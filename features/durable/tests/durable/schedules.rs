@@ -102,6 +102,26 @@ async fn an_open_run_keeps_the_next_from_starting_as_the_schedule_says() {
 }
 
 #[tokio::test]
+async fn a_backfill_ends_with_the_times_that_it_was_meant_for() {
+    static HOURS: AtomicU64 = AtomicU64::new(100);
+    let database = Database::sqlite();
+    let journal = database.journal().await;
+    let hosting =
+        |it: Durable| it.workflow::<Double>().schedules().clock(|| at(HOURS.load(SeqCst)));
+    let node = database.quick_node(hosting).await;
+    let schedule = Schedule::new(&node, "s").overlap(Overlap::Wait);
+    schedule.set::<Double>("0 1 * * *", 0).await.unwrap();
+    schedule.backfill(at(0), at(100)).await.unwrap();
+    eventually(async || completed(&journal).await.len() == 1).await;
+
+    // Ranges run in their order, so what was left of the first would come before this one.
+    schedule.set::<Double>("0 2 * * *", 0).await.unwrap();
+    schedule.backfill(at(74), at(74)).await.unwrap();
+    eventually(async || completed(&journal).await.len() == 2).await;
+    assert_eq!(completed(&journal).await, ["s/2027-03-01T01:00:00Z", "s/2027-03-04T02:00:00Z"]);
+}
+
+#[tokio::test]
 async fn what_would_never_run_is_refused() {
     let database = Database::sqlite();
     let node = database.node(Durable::schedules).await;

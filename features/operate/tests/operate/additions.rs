@@ -146,6 +146,17 @@ async fn search_finds_the_steps_of_a_workflow_and_an_entity_on_another_node_but_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_can_show_the_input_and_the_results_of_its_workflows() {
+    let durable = Durable::new(Journal::memory().await.unwrap()).workflow::<Order>();
+    let (node, url) = start(alone().durable(durable.show_values(true))).await;
+    node.workflow::<Order>("order-9").start("4111".repeat(200)).await.unwrap();
+
+    let page = eventually("the bank is closed", || get(&url, "/api/actor?actor=order-9"));
+    let values = page.split_once("Inputs and results").unwrap().1;
+    assert_eq!(values.matches("411…").count(), 2, "{page}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_canary_keeps_its_version_when_it_is_promoted() {
     let (node, url) = start(alone().with(ServiceTable::default())).await;
     let service = Service::new("checkout", Worker::spec(())).start(&node).await.unwrap();

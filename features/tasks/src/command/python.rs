@@ -224,6 +224,7 @@ async fn serve_driver(node: &Node, socket: UnixStream) -> Result<(), Fault> {
     }
     let owner = owner_of(node).ok_or(TaskError::Stopped)?;
     let _drivers = serve_socket(node, None)?;
+    node.prepared().await;
     tokio::select! {
         served = driver::serve_parent(node, owner, socket) => served?,
         () = node.fenced() => {

@@ -37,7 +37,7 @@ use self::turns::{Interruption, Turns};
 pub(crate) use self::workers::Source;
 #[cfg(feature = "test-util")]
 pub(crate) use self::workers::Tester;
-use self::workers::Workers;
+pub(crate) use self::workers::Workers;
 use super::driver::Workflows;
 use super::execution::Execution;
 use crate::entity::runner::Entities;

@@ -1,5 +1,5 @@
-//! The processes that run workflows and entities. Each is started by the first of them that needs it, and
-//! serves many.
+//! The processes that run workflows and entities. The first starts with its node, and each further one when
+//! it is needed. Each serves many.
 //!
 //! A node has a shared process for each core, and as many spare ones. Code that keeps ending its process
 //! gets a spare one to itself, so that it harms no other code (FC-4).

@@ -71,6 +71,16 @@ impl Workers {
         Self { source, executions: AtomicU64::new(0) }
     }
 
+    /// Starts the first process, and keeps the node from being ready until that has imported the code.
+    pub(crate) fn preload(self: Arc<Self>, node: Node) {
+        let loading = node.not_ready();
+        tokio::spawn(async move {
+            // The pool logs a failure, and the first workflow or entity tries again.
+            let _ = self.link(Some(node), false).await;
+            drop(loading);
+        });
+    }
+
     /// Returns a place in a running process, or why none starts. Waits forever if the node is stopping.
     pub(super) async fn take(&self, node: Option<Node>, alone: bool) -> Result<Worker, StartError> {
         let link = match self.link(node, alone).await {
