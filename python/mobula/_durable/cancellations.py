@@ -3,7 +3,8 @@
 Invariants:
 - **PWC-1** A task that is cancelled while it awaits a `once` step, a call of an entity or a child gets the
   real outcome of that first, if it has begun. The cancellation follows where the task next waits for
-  anything but a clean-up. It is made again to the task that it was meant for, which may await this one.
+  anything but a clean-up that has begun since. It is made again to the task that it was meant for, which may
+  await this one.
 - **PWC-2** If such an output goes to a task whose own result nobody gets, the workflow has a warning.
 """
 
@@ -33,15 +34,18 @@ class PutOff(NamedTuple):
     request: Request
     #: The tasks with a higher number were created after the outcome.
     latest_task: int
+    #: Whether it has come during a clean-up, which it is then meant to end.
+    ends_clean_up: bool
 
     def is_taken_back(self) -> bool:
         """A timeout does that when the task leaves its block."""
         return sys.version_info >= (3, 11) and self.request.tasks[0].cancellations() <= self.request.earlier
 
-    def would_reach(self, task: asyncio.Future[Any] | None) -> bool:
+    def spares(self, task: asyncio.Future[Any] | None) -> bool:
+        """Whether it waits for the clean-up of this task."""
         while isinstance(task, Task) and task.order > self.latest_task:
             task = task.creator
-        return task in self.request.tasks
+        return task in self.request.tasks and not self.ends_clean_up
 
 
 class Cancellations:
@@ -50,8 +54,8 @@ class Cancellations:
         self.put_off: list[PutOff] = []
         #: The tasks whose results nobody will get.
         self.unheard: WeakSet[asyncio.Future[Any]] = WeakSet()
-        #: The tasks that have got an outcome after their cancellation.
-        self.late: dict[Task, None] = {}
+        #: The tasks that have got an outcome after their cancellation, and whether that was of a clean-up.
+        self.late: dict[Task, bool] = {}
 
     def waits_for_all(self) -> bool:
         """Whether this history follows PWC-1 in full."""
@@ -91,7 +95,7 @@ class Cancellations:
         is_unheard = execution.is_closing or step.task in self.unheard or step.is_tool()
         if is_unheard and future.exception() is None:
             self._warn_of(step)
-        self._put_off()
+        self._put_off(ends_clean_up=step.cleans_up())
         return future.result()
 
     async def outcome_first(self, task: asyncio.Future[Any], cancellation: asyncio.CancelledError) -> Any:
@@ -107,7 +111,7 @@ class Cancellations:
         is_cancelled = task.cancelled() or isinstance(task.exception(), asyncio.CancelledError)
         if is_cancelled or not self.waits_for_all():
             raise cancellation
-        self._put_off()
+        self._put_off(ends_clean_up=isinstance(task, Task) and self.late.get(task, False))
         return task.result()
 
     def note_unheard(self, tasks: Iterable[asyncio.Future[Any]]) -> None:
@@ -129,7 +133,7 @@ class Cancellations:
         cancelled = set[Task]()
         for put_off in due:
             task = put_off.request.tasks[0]
-            if any(map(put_off.would_reach, cleaning)) and self.waits_for_all():
+            if any(map(put_off.spares, cleaning)) and self.waits_for_all():
                 self.put_off.append(put_off)
             elif task not in cancelled and task.cancel_again(put_off.request):
                 cancelled.add(task)
@@ -141,14 +145,14 @@ class Cancellations:
             return execution.patched(ONCE_FIRST)
         return step.reports_outcome() and self.waits_for_all()
 
-    def _put_off(self) -> None:
+    def _put_off(self, ends_clean_up: bool) -> None:
         if (task := self._current_task()) is None:
             return
-        self.late[task] = None
+        self.late[task] = ends_clean_up
         latest_task = next(reversed(self.execution.loop.tasks)).order
         # Histories of 0.4.0 have repeated only the last cancellation, and only to this task.
         requests = task.requests if self.waits_for_all() else [Request((task,), task.cancellations() - 1)]
-        self.put_off += [PutOff(request, latest_task) for request in requests]
+        self.put_off += [PutOff(request, latest_task, ends_clean_up) for request in requests]
 
     def _current_task(self) -> Task | None:
         task = asyncio.current_task(self.execution.loop)

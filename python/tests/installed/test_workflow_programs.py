@@ -22,7 +22,7 @@ from workflow_runs import Conductor, Disturbance, Run, trace_of
 #: timers that an edit shortens (4) and lengthens (20), a `once` step that cannot write its item (26), one
 #: that is cancelled twice (92), and a cancelled `wait_for` around an error (170) and around a result (219).
 #: Choose them again after a change of the grammar.
-DEFAULT_SEEDS = [*range(7), 20, 26, 92, 170, 219]
+DEFAULT_SEEDS = [*range(7), 20, 26, 92, 170, 212, 219]
 PROGRAMS_PER_JOURNAL = 100
 #: Only processes crash here, so a journal need not wait for a disk.
 MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
