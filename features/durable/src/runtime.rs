@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-#[cfg(feature = "schedules")]
 use mobula_keyed::sharding::may_host;
 use mobula_node::{Member, Node, Standing, extension};
 use parking_lot::Mutex;
@@ -58,7 +57,6 @@ pub(crate) fn label(kind: &str) -> String {
 }
 
 /// A host that has only just ended is still listed, and its requests wait for the next one.
-#[cfg(feature = "schedules")]
 pub(crate) fn is_hosted(node: &Node, kind: &str) -> bool {
     let label = label(kind);
     node.members().iter().any(|member| may_host(node, member, &label))
