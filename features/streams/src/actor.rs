@@ -11,7 +11,7 @@ use crate::windows::{Findings, Origin, Setting};
 /// The state of one key in a stage of a stream, and what events do to it.
 ///
 /// A key begins as `Default`, and gets its events in the order of their time. Handlers run again after a
-/// crash, so they must depend only on the state, the event and the context. The state is stored with the
+/// crash or a failed call, so they must depend only on the state, the event and the context. The state is stored with the
 /// names of its fields: give a new field `#[serde(default)]`.
 ///
 /// # Examples
@@ -49,14 +49,14 @@ pub trait StreamActor: Default + Wire {
     /// Handles an event.
     ///
     /// # Errors
-    /// An error sets the event aside as bad, and undoes all that was done through `ctx`. Changes to the
-    /// state remain.
+    /// An error sets the event aside as bad, and undoes all that was done to the state and through `ctx`.
     fn handle(&mut self, event: Self::In, ctx: &mut StreamContext<Self>) -> Result<(), Fault>;
 
     /// Runs at a time that was passed to [`StreamContext::wake_at`].
     ///
     /// # Errors
-    /// An error has the same effect as in [`handle`](Self::handle). The default always fails.
+    /// An error has the same effect as in [`handle`](Self::handle), and the windows that end by this time are
+    /// withheld. The default always fails.
     fn wake(&mut self, _ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
         Err(Fault::new("it has set a timer, but has no method `wake`"))
     }
@@ -166,7 +166,8 @@ impl<A: StreamActor> StreamContext<A> {
     }
 
     /// Deletes the state and all timers of this key when the handler has returned. Late events can make `wake`
-    /// close a window while a later one is open. It then forgets nothing.
+    /// close a window while a later one is open. It then forgets nothing. The rest of a `Tumbling` window that
+    /// was open is withheld.
     pub fn forget(&mut self) {
         self.orders.push(Order::Forget);
     }

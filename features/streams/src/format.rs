@@ -61,6 +61,19 @@ pub(crate) struct History {
     pub(crate) starts: BTreeMap<String, Vec<(u32, Position)>>,
     #[serde(default)]
     pub(crate) rewound: Option<Rewound>,
+    /// Since its last rewind, the stream lacks events up to this time.
+    #[serde(default)]
+    pub(crate) missed_until: Option<Millis>,
+    /// What each kind lacks beyond that.
+    #[serde(default)]
+    pub(crate) gaps: BTreeMap<String, Gap>,
+}
+
+/// What the state of a stage lacks, so that it sends no part of a window as the whole.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Gap {
+    /// It has not seen all events up to this time.
+    pub(crate) missed_until: Option<Millis>,
 }
 
 /// The states that are checked after each event, so that an event is set aside if no checkpoint could store them.

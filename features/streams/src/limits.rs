@@ -5,7 +5,7 @@ use std::time::Duration;
 pub use mobula_connectors::RECORD_BYTES_MAX;
 
 /// The maximum encoded size of the state of one key.
-pub const STATE_BYTES_MAX: usize = 512 << 10;
+pub const STATE_BYTES_MAX: usize = 64 << 20;
 /// The default for [`Stream::memory`](crate::Stream::memory).
 pub const MEMORY_BYTES_DEFAULT: u64 = 2 << 30;
 /// The maximum length of the name of a stream or of a kind.
@@ -34,8 +34,13 @@ pub const RECOVERY_MAX: Duration = Duration::from_secs(10);
 pub const LATENESS_DEFAULT: Duration = Duration::from_secs(3_600);
 /// The number of closed windows that one field of a key keeps, unless the lateness is stated.
 pub const CLOSED_WINDOWS_DEFAULT: usize = 60;
-/// The number of results of other windows that one field of a key can replace by their revisions.
+/// The number of results of other windows that one field of a key can replace by their revisions, unless the
+/// lateness is stated.
 pub const REPLACEABLE_RESULTS_MAX: usize = 1_024;
+/// The same for a stream that states its lateness. So many results still fit into the state of a key.
+pub const REPLACEABLE_RESULTS_WITH_LATENESS_MAX: usize = 262_144;
+/// The size of the calls that a stage keeps in order to undo a failed one, unless its state is larger.
+pub const CALL_LOG_BYTES: usize = 32 << 20;
 /// The number of results of windows for which a worker knows through which filters and to which keys they went.
 pub const FOLLOWED_RESULTS_MAX: usize = 65_536;
 /// How many further timers the timers of a key may set after the end of the input.

@@ -12,14 +12,14 @@ from .._durable.classes import hints_of, name_of, past_of
 from .._durable.readers import Mismatch
 from .._durable.steps import FOREVER_MS, milliseconds
 from .marks import marks
-from .setting import CANCEL_WAKE, FORGET, WAKE_AT, Origin, current
+from .setting import CANCEL_WAKE, CLOSED, CLOSING, FORGET, WAKE_AT, Origin, current
 from .states import WINDOWS, codec_of
 
 
 class Context:
     """What a handler knows of its event, and what it can do besides changing its state.
 
-    If the handler raises an exception, all that it has done through the context is undone.
+    If the handler raises an exception, all that it has done to its state and through the context is undone.
     """
 
     __slots__ = ("_asking", "_cause", "_causes", "_orders", "_outputs", "_results", "key", "time")
@@ -89,12 +89,27 @@ class Context:
     def forget(self) -> None:
         """Deletes the state and all timers of this key when the handler has returned.
 
-        Late events can make `wake` close a window while a later one is open. It then forgets nothing.
+        Late events can make `wake` close a window while a later one is open. It then forgets nothing. The
+        rest of a `Tumbling` window that was open is withheld.
         """
         self._orders.append((FORGET, 0))
 
     def __repr__(self) -> str:
         return f"Context({self.key!r} at {self.time})"
+
+    def _has_emitted(self) -> bool:
+        return self._causes[-1:] == [self._cause]
+
+    def _is_final(self) -> bool:
+        """Whether what the running handler sends cannot be revised."""
+        return current.sends_once and self._cause not in self._asking
+
+    def _seal_windows(self) -> None:
+        """Makes the windows final that the handler has closed and sent without looking at the revision."""
+        has_sent = self._is_final() and self._has_emitted()
+        if has_sent and (ends := [end for order, end in self._orders if order == CLOSED]):
+            for field in [it for order, it in self._orders if order == CLOSING]:
+                field._seal(max(ends))
 
 
 def check_class(cls: Any) -> None:

@@ -10,10 +10,9 @@ from itertools import takewhile
 from math import isfinite
 from typing import Any, Optional
 
-from .setting import CLOSED, CLOSING, FINAL, GAP, REOPENED, Origin, current
+from .setting import CLOSED, CLOSING, DOUBT, FINAL, GAP, REOPENED, Origin, Survey, current
 from .windows import Spanned, Stats, Window, field_of
 
-REPLACEABLE_RESULTS_MAX = 1_024
 #: In place of the first open window, this version of the format says that the other form follows.
 WITH_REVISIONS = 3
 
@@ -38,7 +37,7 @@ class Pane:
 
 
 class Closing(Spanned):
-    __slots__ = ("_horizon", "_id", "_panes", "_parts", "_settled")
+    __slots__ = ("_horizon", "_id", "_missed_until", "_panes", "_parts", "_settled")
     # The end of the last window that was dropped. No earlier time can count any more.
     _horizon: int | None
     # They are in order, and do not overlap.
@@ -48,6 +47,8 @@ class Closing(Spanned):
     _settled: int | None
     # Tells this field from the others of its key, once a timer has closed a window of it.
     _id: int
+    # The key has had events up to this time while its code lacked this field.
+    _missed_until: int | None
 
     def add(self, time: int, value: float | None) -> int:
         """Adds a number to the window of its time, and returns the end of that window for `ctx.wake_at`.
@@ -82,14 +83,22 @@ class Closing(Spanned):
         return next((pane.end for pane in self._panes if pane.is_open), None)
 
     def close(self, now: int) -> Window | None:
-        """Closes and returns the oldest open window, if it is over at `now`."""
+        """Closes and returns the oldest open window, if it is over at `now`.
+
+        A window of which the stream has seen only a part is withheld and counted.
+        """
         if current.sends_once:
             current.note(CLOSING, self)
-        for lost in self._panes if current.lost_until is not None else ():
-            lost.is_open = lost.is_open and lost.end > (current.lost_until or 0)
         pane = next((pane for pane in self._panes if pane.is_open), None)
-        if (pane is None or pane.end > now) and (pane := self._sibling(now)) is None:
-            return None
+        while pane is not None and pane.end <= now and self._is_partial(pane):
+            pane.is_open = False
+            current.note(DOUBT, "partial_window")
+            self._drop_old(now)
+            pane = next((pane for pane in self._panes if pane.is_open), None)
+        if pane is None or pane.end > now:
+            pane = self._sibling(now)
+            if pane is None or self._is_partial(pane):
+                return None
         if current.is_timer:
             current.has_later_window |= any(it.is_open and it.end > now for it in self._panes)
             self._id = self._id or _mix(current.call, len(current.closings))
@@ -102,9 +111,9 @@ class Closing(Spanned):
         return window
 
     def dump(self) -> list[Any]:
-        if current.open_ends is not None:
-            current.open_ends += [pane.end for pane in self._panes if pane.is_open]
-        is_plain = not (self._id or self._parts or any(it.results for it in self._panes))
+        if current.survey is not None:
+            self._show(current.survey)
+        is_plain = not (self._id or self._parts or any(it.results or not it.is_open for it in self._panes))
         if is_plain and self._settled is None:
             return [self._span, self._horizon, *([it.start, it.end, *it.value.dump()] for it in self._panes)]
         panes = [[it.start, it.end, it.results, it.is_open, *it.value.dump()] for it in self._panes]
@@ -117,7 +126,7 @@ class Closing(Spanned):
         else:
             panes, parts = [[*it[:2], 0, True, *it[2:]] for it in rest], []
             self._settled, self._id = None, 0
-        self._horizon = horizon
+        self._horizon, self._missed_until = horizon, current.called_until
         self._panes = [Pane(it[0], it[1], it[2], it[3], Stats(*it[4:])) for it in panes]
         self._parts = [(time, Origin(*origin), number) for time, number, *origin in parts]
 
@@ -132,12 +141,28 @@ class Closing(Spanned):
         """Whether an earlier state of the key may have had a part of the window of a time."""
         raise NotImplementedError
 
+    def _latest_partial_start(self, missed_until: int | None) -> int | None:
+        """The latest start of a window that may lack a part, if events up to a time are missing."""
+        raise NotImplementedError
+
+    def _is_partial(self, pane: Pane) -> bool:
+        """Whether some events of a window may have gone to no state, or to one that is lost."""
+        start = self._latest_partial_start(_later(self._missed_until, current.missed_until))
+        is_lost = current.lost_until is not None and pane.end <= current.lost_until
+        return is_lost or (start is not None and pane.start <= start)
+
+    def _show(self, survey: Survey) -> None:
+        survey.open_ends += [pane.end for pane in self._panes if pane.is_open]
+        if (last_end := self._panes[-1].end if self._panes else self._horizon) is not None:
+            survey.last_ends.append(last_end)
+        if isinstance(self, Tumbling):
+            survey.open_tumbling += [(pane.start, pane.end) for pane in self._panes if pane.is_open]
+
     def _sibling(self, now: int) -> Pane | None:
         """Returns the closed pane that an overdue timer closes again."""
         if not (current.is_overdue and isinstance(self, Tumbling) and current.allows(now)):
             return None
-        is_lost = current.lost_until is not None and now <= current.lost_until
-        if is_lost or (self._id, now) in current.closings:
+        if (self._id, now) in current.closings:
             return None
         return next((pane for pane in reversed(self._panes) if pane.end == now), None)
 
@@ -171,14 +196,18 @@ class Closing(Spanned):
     def _add_part(self, part: Part) -> None:
         current.has_seen_revision = True
         parts, origin, place = self._parts, part[1], len(self._parts)
-        for index in reversed(range(len(parts) if origin.revision else 0)):
+        source = origin.source
+        alike = [index for index, it in enumerate(parts) if it[1].source == source] if origin.revision else []
+        for index in reversed(alike):
             if origin.replaces(parts[index][1]):
                 # The earlier result of a session has another time, which may be in another window.
-                self._pane_at(parts.pop(index)[0]).reopen()
-                place = index
+                time, place = parts.pop(index)[0], index
+                self._pane_at(time).reopen()
+                if time != part[0] and isinstance(self, Session):
+                    current.note(DOUBT, "unsplit_session")
         parts.insert(place, part)
         now = origin.end if current.late_at is None else current.late_at
-        while parts and (len(parts) > REPLACEABLE_RESULTS_MAX or now - parts[0][1].end >= current.lateness):
+        while parts and (len(parts) > current.results or now - parts[0][1].end >= current.lateness):
             time, oldest, number = parts.pop(0)
             self._settled = oldest.end if self._settled is None else max(self._settled, oldest.end)
             if number is not None:
@@ -238,6 +267,9 @@ class Tumbling(Closing):
     def _may_lack_a_part(self, time: int, start: int, end: int) -> bool:
         return current.late_at is not None and end <= current.late_at and current.may_have_lost(start)
 
+    def _latest_partial_start(self, missed_until: int | None) -> int | None:
+        return _later(missed_until, current.cut_at)
+
 
 class Session(Closing):
     """Windows that start with a number and end a gap after their last one, as in `Session(minutes=30)`.
@@ -261,6 +293,13 @@ class Session(Closing):
 
     def _may_lack_a_part(self, time: int, start: int, end: int) -> bool:
         return not current.allows(time + self._span) or current.may_have_lost(time - self._span)
+
+    def _latest_partial_start(self, missed_until: int | None) -> int | None:
+        return None if missed_until is None else missed_until + self._span - 1
+
+
+def _later(first: int | None, second: int | None) -> int | None:
+    return first if second is None else second if first is None else max(first, second)
 
 
 def _mix(first: int, second: int) -> int:

@@ -18,18 +18,20 @@ from .actors import keep_of, kind_of
 from .cursor import Cursor
 from .errors import StreamStuck, explained
 from .events import encode_plain
-from .setting import current
+from .setting import Survey, current
 from .states import WINDOWS, codec_of, without_names
 
 #: As the only timer of a key, this says that it was forgotten at its last event, except for late events.
 HIDDEN = -(1 << 63)
 #: Among the stored timers, this comes before the two times of `Entry.past`.
 PAST = HIDDEN + 1
+#: This follows them, and comes before the two times of `Entry.cut`.
+CUT = HIDDEN + 2
 NEVER = -(1 << 60)
 
 
 class Entry:
-    __slots__ = ("kept", "last_event", "past", "state", "timers")
+    __slots__ = ("calls", "cut", "kept", "last_event", "past", "snapshot", "state", "timers", "woken_at")
 
     def __init__(self, state: Any, last_event: int, timers: set[int] | None = None) -> None:
         #: The actor, or its JSON until the first event after a restart.
@@ -40,6 +42,14 @@ class Entry:
         #: Up to when its windows are lost, and as of when it was last hidden. While it is hidden, the latter
         #: is later by the gap of its sessions.
         self.past: tuple[int, int] | None = None
+        #: The latest start and end of the `Tumbling` windows that were open when it was forgotten.
+        self.cut: tuple[int, int] | None = None
+        #: The time of its latest timer.
+        self.woken_at = NEVER
+        #: The state as it was last stored, with the time of the key's last event then. A new key has none.
+        self.snapshot: tuple[str, int] | None = (state, last_event) if type(state) is str else None
+        #: The calls that have succeeded since then, in the forms that `undo.py` describes.
+        self.calls: list[tuple[Any, ...]] = []
 
     def hide(self, time: int, gap: int) -> None:
         """Notes as of when it is forgotten. `gap` is the longest one of its sessions, or 0."""
@@ -47,6 +57,20 @@ class Entry:
         self.last_event = max(time, hidden_at)
         if gap:
             self.past = lost_until, self.last_event + gap
+
+    def lose_windows(self, until: int) -> None:
+        lost_until, hidden_at = self.past or (NEVER, NEVER)
+        self.past = max(lost_until, until), hidden_at
+
+    def cut_windows(self, windows: list[tuple[int, int]]) -> None:
+        """Notes the `Tumbling` windows that are open while it is being forgotten."""
+        if windows:
+            starts, ends = zip(*windows, *([self.cut] if self.cut else []))
+            self.past, self.cut = self.past or (NEVER, NEVER), (max(starts), max(ends))
+
+    def is_new(self) -> bool:
+        """Whether no call has succeeded for it since it was created."""
+        return self.snapshot is None and not self.calls
 
     def is_hidden(self) -> bool:
         return self.timers is not None and HIDDEN in self.timers
@@ -64,14 +88,18 @@ class Entries:
         self.live_timers = 0
         #: Whether any key has been hidden. Otherwise no event has to look for that.
         self.has_hidden_keys = False
+        #: About how large the calls of all keys are.
+        self.logged_bytes = 0
 
     def restore(self, sections: Iterable[list[Any]]) -> list[str]:
         for section in sections:
             for key, last_event, timers, state in section:
                 past = (timers[1], timers[2]) if timers[:1] == [PAST] else None
                 timers = timers[3:] if past else timers
+                cut = (timers[1], timers[2]) if timers[:1] == [CUT] else None
+                timers = timers[3:] if cut else timers
                 self.entries[key] = entry = Entry(state, last_event, set(timers) or None)
-                entry.past = past
+                entry.past, entry.cut = past, cut
                 self.has_hidden_keys |= timers == [HIDDEN]
                 for time in timers:
                     if time != HIDDEN:
@@ -89,11 +117,31 @@ class Entries:
         states, keys, deleted = [], [], Entry("", 0)
         for key in self.changed:
             entry = self.entries.get(key, deleted)
-            states.append(self.encoded(key, entry.state, entry.kept))
+            states.append(self.take_snapshot(key, entry))
             past = (PAST, *entry.past) if entry.past else ()
-            keys.append((key, entry.last_event, (*past, *(entry.timers or ()))))
-        self.changed = set()
+            cut = (CUT, *entry.cut) if entry.cut else ()
+            keys.append((key, entry.last_event, (*past, *cut, *(entry.timers or ()))))
+        self.changed, self.logged_bytes = set(), 0
         return [*states, encode_plain(keys)]
+
+    def take_snapshot(self, key: str, entry: Entry) -> str:
+        """Returns the state as a checkpoint has it, after which the logged calls are no longer needed."""
+        if type(entry.state) is str:
+            return entry.state
+        current.called_until = max(entry.last_event, entry.woken_at - 1)
+        try:
+            stored = self.encoded(key, entry.state, entry.kept)
+        finally:
+            current.called_until = None
+        entry.snapshot, entry.calls = (stored, entry.last_event), []
+        return stored
+
+    def take_snapshots(self, keys: Iterable[str]) -> None:
+        """The next checkpoint reports a state that cannot be stored, and until then its calls remain."""
+        for key in keys:
+            if (entry := self.entries.get(key)) and entry.calls:
+                with suppress(StreamStuck):
+                    self.take_snapshot(key, entry)
 
     def sweep(self, _: object, now: int, lateness: int) -> list[str]:
         """Frees the memory of the expired keys, which the node has removed from its own table."""
@@ -131,20 +179,30 @@ class Entries:
 
     def has_expired(self, entry: Entry, now: int, lateness: int) -> bool:
         if entry.timers:
-            hidden_at = entry.past[1] if entry.past else NEVER
+            hidden_at = max(entry.past[1] if entry.past else NEVER, entry.cut[1] if entry.cut else NEVER)
             return HIDDEN in entry.timers and now - max(entry.last_event, hidden_at) >= lateness
         return self.keep is not None and now - entry.last_event >= self.keep
 
     def live(self, key: str, entry: Entry) -> Any:
         if type(entry.state) is str:
-            try:
-                entry.state, entry.kept = self.codec.load_state(json.loads(entry.state))
-            except Exception as error:
-                self.cursor.set_key(key)
-                problem = f"the stored state of {self.name(key)} does not fit its class: {_why(error)}"
-                remedy = "give a new field a default, and one of another type a new name"
-                raise StreamStuck(problem if isinstance(error, Doubt) else f"{problem}: {remedy}") from None
+            self.load_snapshot(key, entry)
         return entry.state
+
+    def load_snapshot(self, key: str, entry: Entry) -> None:
+        """Gives a key the state that it had before its logged calls."""
+        if entry.snapshot is None:
+            entry.state = self.cls()
+            return
+        stored, current.called_until = entry.snapshot
+        try:
+            entry.state, entry.kept = self.codec.load_state(json.loads(stored))
+        except Exception as error:
+            self.cursor.set_key(key)
+            problem = f"the stored state of {self.name(key)} does not fit its class: {_why(error)}"
+            remedy = "give a new field a default, and one of another type a new name"
+            raise StreamStuck(problem if isinstance(error, Doubt) else f"{problem}: {remedy}") from None
+        finally:
+            current.called_until = None
 
     def encoded(self, key: str, state: Any, kept: Kept | None = None) -> str:
         try:
@@ -154,15 +212,14 @@ class Entries:
             problem = f"the state of {self.name(key)} cannot be stored: {_why(error)}"
             raise StreamStuck(f"{problem}: declare each field with the type that it has") from None
 
-    def open_ends(self, key: str, state: Any) -> list[int]:
-        """Returns the ends of all open windows of a state. Only storing it visits all its fields."""
-        ends: list[int] = []
-        current.open_ends = ends
+    def survey(self, key: str, state: Any) -> Survey:
+        """Returns what the windows of a state hold. Only storing it visits all its fields."""
+        survey = current.survey = Survey()
         # The next checkpoint reports a state that cannot be stored.
         with suppress(StreamStuck):
             self.encoded(key, state)
-        current.open_ends = None
-        return ends
+        current.survey = None
+        return survey
 
     def name(self, key: str) -> str:
         return f"{self.kind} {encode_plain(key)}"

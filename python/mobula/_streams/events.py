@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterator
 from functools import partial
-from typing import Any
+from typing import Any, Callable
 
 import msgspec
 
@@ -13,6 +14,16 @@ from .._serving.answers import to_json
 
 # How NaN and the infinities begin in MessagePack. Other data rarely looks the same, which only costs time.
 NOT_FINITE = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
+
+
+class Events:
+    """The lines of a batch. An event that is decoded just before its use is still in the cache."""
+
+    def __init__(self, lines: list[bytes], read: Callable[[bytes], Any]) -> None:
+        self.lines, self.read = lines, read
+
+    def __iter__(self) -> Iterator[Any]:
+        return map(self.read, self.lines)
 
 
 def decode(text: bytes) -> Any:

@@ -6,12 +6,14 @@ a handler, the defaults apply. `features/streams/src/windows/setting.rs` does th
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from random import SystemRandom
 from typing import Any, NamedTuple
 
 # What a handler and its windows leave for the stage, each with a time or a length. `CLOSING` has the field
 # on which `close` was called. `FINAL` has the end of a window that was sent once and has left the event out.
-WAKE_AT, CANCEL_WAKE, FORGET, REOPENED, GAP, CLOSED, LEFT_OUT, CLOSING, FINAL = range(9)
+# `DOUBT` has a name that `features/streams/src/steps/doubts.rs` knows.
+WAKE_AT, CANCEL_WAKE, FORGET, REOPENED, GAP, CLOSED, LEFT_OUT, CLOSING, FINAL, DOUBT = range(10)
 
 
 class Origin(NamedTuple):
@@ -30,21 +32,37 @@ class Origin(NamedTuple):
         return self.source == earlier.source and self.revision > 0 and self.call != earlier.call and overlaps
 
 
+@dataclass
+class Survey:
+    """What the `Tumbling` and `Session` fields of a state hold."""
+
+    open_ends: list[int] = field(default_factory=list)
+    #: The end of the latest window of each, even if that has been closed or dropped.
+    last_ends: list[int] = field(default_factory=list)
+    #: The start and the end of each open `Tumbling` window.
+    open_tumbling: list[tuple[int, int]] = field(default_factory=list)
+
+
 class Setting:
     def __init__(self) -> None:
-        #: For how long and how many closed windows can be revised, and when a quiet key is deleted.
-        self.lateness, self.windows = 3_600_000, 60
+        #: For how long closed windows can be revised, and how many of them and of the results of others.
+        self.lateness, self.windows, self.results = 3_600_000, 60, 1_024
+        #: When a quiet key is deleted.
         self.keep: int | None = None
         #: Whether a window is final once it has been sent by code that did not look at its revision.
         self.sends_once = False
+        #: The stage has not seen all events up to this time, because it was added or rewound.
+        self.missed_until: int | None = None
         #: The time that the stream has reached, if the event is late.
         self.late_at: int | None = None
         #: The window from whose result the event follows.
         self.origin: Origin | None = None
         #: Whether that is a revision, and whether the handler or one of its windows has asked.
         self.is_revision = self.has_seen_revision = False
-        #: The windows of the key before this time are lost, because it was forgotten or a timer was skipped.
+        #: The windows of the key before this time are lost, because it was forgotten or a timer has failed.
         self.lost_until: int | None = None
+        #: The `Tumbling` windows that have begun by this time were open when the key was forgotten.
+        self.cut_at: int | None = None
         #: Whether a timer is firing, and a number that no other call of `wake` has.
         self.is_timer = self.is_overdue = False
         self.call = SystemRandom().getrandbits(62)
@@ -57,8 +75,11 @@ class Setting:
         self.unsent: bool | None = None
         #: Whether it has emitted an event after unlike windows, and whether it has asked if it is late.
         self.is_mixed = self.has_seen_lateness = False
-        #: While a state is searched for open windows, their ends.
-        self.open_ends: list[int] | None = None
+        #: While a state is searched for its windows, what they hold.
+        self.survey: Survey | None = None
+        #: While a state is loaded or stored, up to when its key has had calls. A window in a field that a
+        #: deploy has added, or that this code does not know, has missed them.
+        self.called_until: int | None = None
         #: Those of the context, during a round.
         self.orders: list[tuple[int, Any]] | None = None
 

@@ -6,22 +6,23 @@ A *cause* is the index of an event in its round. The timers that fire get the nu
 
 from __future__ import annotations
 
-import json
 from collections import Counter
-from collections.abc import Container, Iterable
+from collections.abc import Container
 from copy import copy
 from heapq import heappop, heappush
 from math import inf
-from typing import Any, Callable
+from typing import Any
 
 from .actors import Context
+from .endings import timers_end
 from .entries import HIDDEN, NEVER, Entries, Entry
 from .errors import StreamStuck, explained
-from .events import encode_plain
+from .events import Events, encode_plain
+from .overdue import OverdueTimers
 from .setting import (
     CANCEL_WAKE,
     CLOSED,
-    CLOSING,
+    DOUBT,
     FINAL,
     FORGET,
     GAP,
@@ -31,32 +32,42 @@ from .setting import (
     Origin,
     current,
 )
+from .undo import circumstances, undo
 
 # How many timers may fire in one round, beyond one for each key. Each takes memory until the round ends.
 TIMERS_MAX = 4 << 20
-TIMERS_AFTER_END_MAX = 256
-STATE_BYTES_MAX = 512 << 10
+STATE_BYTES_MAX = 64 << 20
+# Beyond this, snapshots replace the logged calls, since the next checkpoint may be far off.
+CALL_LOG_BYTES = 32 << 20
+# About what a logged call takes beside its event.
+CALL_BYTES = 100
 
 
 class Stage(Entries):
     def run(
         self,
-        events: Iterable[Any],
+        events: Events,
         keys: list[str],
         times: list[int],
         lateness: dict[str, int],
-        sends_once: bool = False,
+        sends_once: bool,
+        missed_until: int | None,
         **rest: Any,
     ) -> list[str]:
         """Returns the outputs, and then a line about the round."""
-        work = Round(self, len(keys), **rest)
+        work = Round(self, events, **rest)
         current.lateness, current.windows, current.keep = lateness["span"], lateness["windows"], self.keep
+        current.results, current.missed_until = lateness["results"], missed_until
         current.orders, current.sends_once = work.ctx._orders, sends_once
         try:
-            work.handle_all(events, keys, times)
+            work.handle_all(keys, times)
         finally:
-            current.orders = None
+            current.orders = current.missed_until = None
         self.changed.update(keys)
+        self.logged_bytes += sum(map(len, events.lines)) + CALL_BYTES * (len(keys) + len(work.fired))
+        if self.logged_bytes > CALL_LOG_BYTES:
+            self.take_snapshots(self.changed)
+            self.logged_bytes = 0
         return work.report()
 
 
@@ -64,14 +75,14 @@ class Round:
     def __init__(
         self,
         stage: Stage,
-        count: int,
+        events: Events,
         watermark: int,
         until: int,
         unusual: list[list[Any]],
         skipped_timers: list[list[Any]],
         checked_keys: list[str] | None,
     ) -> None:
-        self.stage, self.count, self.ctx = stage, count, Context()
+        self.stage, self.events, self.count, self.ctx = stage, events, len(events.lines), Context()
         self.watermark, self.until = watermark, until
         #: The own time and the origin of each event that is late or has one, and whether it is skipped.
         self.unusual = {index: rest for index, *rest in unusual}
@@ -81,20 +92,22 @@ class Round:
         #: The time and the key of each timer that has fired, and the cause that has set an overdue one.
         self.fired: list[tuple[int, str, int | None]] = []
         self.bad: list[tuple[int, str | None]] = []
-        #: The overdue timers by key and time, each with that cause. All were set at the moment `now`.
-        self.overdue: dict[str, dict[int, int]] = {}
+        #: The overdue timers by key. All were set at the moment `now`.
+        self.overdue: dict[str, OverdueTimers] = {}
         self.now = 0
         #: After the end of the input, whether the timers of a key come to an end.
         self.endings: dict[str, bool] = {}
         #: They have the names that `features/streams/src/steps/doubts.rs` gives them.
         self.doubts: Counter[str] = Counter()
 
-    def handle_all(self, events: Iterable[Any], keys: list[str], times: list[int]) -> None:
+    def handle_all(self, keys: list[str], times: list[int]) -> None:
         stage, ctx, overdue = self.stage, self.ctx, self.overdue
         entries, heap, position = stage.entries, stage.heap, stage.cursor.numbers
         cls, handle, keep = stage.cls, stage.cls.handle, stage.keep
         unusual = self.unusual if self.checked_keys == [] else range(self.count)
-        for index, key, time, event in zip(range(len(keys)), keys, times, events):
+        for index, key, time, line, event in zip(
+            range(self.count), keys, times, self.events.lines, self.events
+        ):
             if overdue or (heap and heap[0][0] <= time):
                 self._fire_before(index, key, time)
             position[0] = ctx._cause = index
@@ -104,17 +117,19 @@ class Round:
             elif entry.timers and stage.has_hidden_keys and HIDDEN in entry.timers:
                 self._handle_for_hidden(index, entry, event, time)
                 continue
-            entry.last_event = time
             if entry.past or index in unusual:
                 self._handle_unusual(index, entry, event, time)
                 self._obey(entry, time, index)
                 continue
+            entry.last_event = time
             if type(entry.state) is str:
                 stage.live(key, entry)
             try:
                 handle(entry.state, event, ctx)
             except Exception as error:
-                self._set_aside(f"{stage.name(key)} has refused it: {explained(error)}")
+                self._give_up(entry, f"{stage.name(key)} has refused it: {explained(error)}")
+            else:
+                entry.calls.append((time, line))
             if ctx._orders:
                 self._obey(entry, time, index)
         self._fire_overdue()
@@ -140,13 +155,14 @@ class Round:
         key, orders = self.ctx.key, self.ctx._orders
         hiding = hidden.last_event, hidden.past, hidden.timers
         entry = self.stage.entries[key] = self._revived(hidden, index, now)
-        entry.last_event = now
-        self._handle_unusual(index, entry, event, now)
-        if (
-            entry is hidden
-            and any(order == FINAL for order, _ in orders)
-            and all((FINAL, time) in orders for order, time in orders if order == WAKE_AT)
-            and not self.stage.open_ends(key, entry.state)
+        has_succeeded = self._handle_unusual(index, entry, event, now)
+        if entry is hidden and (
+            not has_succeeded
+            or (
+                any(order == FINAL for order, _ in orders)
+                and all((FINAL, time) in orders for order, time in orders if order == WAKE_AT)
+                and not self.stage.survey(key, entry.state).open_ends
+            )
         ):
             # No `wake` is left that could forget the key again.
             entry.last_event, entry.past, entry.timers = hiding
@@ -160,20 +176,29 @@ class Round:
             return Entry(self.stage.cls(), now)
         lost_until, hidden_at = entry.past[0] if entry.past else NEVER, entry.last_event
         if time >= hidden_at:
-            lost_until, entry = hidden_at, Entry(self.stage.cls(), now)
+            lost_until, cut, entry = hidden_at, entry.cut, Entry(self.stage.cls(), now)
+            entry.cut = cut
         entry.past, entry.timers = (lost_until, hidden_at), None
         return entry
 
-    def _handle_unusual(self, index: int, entry: Entry, event: Any, now: int) -> None:
-        self.ctx.time, origin, is_skipped = self.unusual.get(index, (now, None, False))
+    def _handle_unusual(self, index: int, entry: Entry, event: Any, now: int) -> bool:
+        """Returns whether the handler has succeeded."""
+        ctx, doubts = self.ctx, self.doubts
+        ctx.time, origin, is_skipped = self.unusual.get(index, (now, None, False))
+        is_overtaken = not entry.is_new() and entry.last_event > ctx.time
+        entry.last_event = now
         if is_skipped:
-            self.bad.append((index, None))
-            return
+            self._give_up(entry, None)
+            return False
         current.origin = origin and Origin(**origin)
-        current.is_revision, current.has_seen_revision = bool(origin and origin["revision"]), False
-        self._call(entry, now, lambda actor: actor.handle(event, self.ctx))
-        self.doubts["unseen_revision"] += current.is_revision and not current.has_seen_revision
+        current.is_revision = bool(origin and origin["revision"])
+        current.has_seen_revision = current.has_seen_lateness = False
+        if has_succeeded := self._call(entry, now, (self.events.lines[index], event)):
+            doubts["unseen_revision"] += current.is_revision and not current.has_seen_revision
+            is_out_of_order = is_overtaken and ctx.time < now and origin is None
+            doubts["out_of_order"] += is_out_of_order and ctx._has_emitted() and not current.has_seen_lateness
         current.origin, current.is_revision = None, False
+        return has_succeeded
 
     def _fire_before(self, index: int, key: str, now: int) -> None:
         # Overdue timers wait for the other events of their moment, which so cause only one revision.
@@ -196,8 +221,8 @@ class Round:
             self._fire_overdue_of(key, self.now)
 
     def _fire_overdue_of(self, key: str, until: int) -> None:
-        while (timers := self.overdue.get(key)) and (time := min(timers)) <= until:
-            self._wake(key, time, self.now, timers.pop(time))
+        while (timers := self.overdue.get(key)) and (timer := timers.take_first(until)):
+            self._wake(key, timer[0], self.now, timer[1])
         if not timers:
             self.overdue.pop(key, None)
 
@@ -208,11 +233,9 @@ class Round:
         ctx.key, ctx.time, ctx._cause = key, time, self.count + len(self.fired)
         self.fired.append((time, key, root))
         stage.changed.add(key)
+        entry.woken_at = now
         if [time, key] in self.skipped_timers:
-            self.bad.append((ctx._cause, None))
-            # Otherwise the next timer would meet the window at which this one has failed.
-            lost_until, hidden_at = entry.past or (NEVER, NEVER)
-            entry.past = max(lost_until, time), hidden_at
+            self._give_up(entry, None)
             return
         if len(self.fired) > TIMERS_MAX + len(stage.changed):
             problem = f"timers of {stage.kind} fire millions of times across a gap in event time"
@@ -236,56 +259,79 @@ class Round:
         without_window = len(ctx._outputs) - len(ctx._results)
         current.is_timer, current.is_overdue, current.call = True, is_overdue, current.call + 1
         current.has_later_window = current.is_mixed = current.has_seen_lateness = False
-        self._call(entry, now, lambda actor: actor.wake(ctx))
+        has_succeeded = self._call(entry, now, None)
         current.is_timer = current.is_overdue = False
-        if current.closed is not None:
+        if current.closed is not None and has_succeeded:
             doubts["unsent_revision"] += current.unsent is not None and current.closed.revision > 0
-            doubts["unseen_revision"] += self._is_final() and current.closed.revision > 0
+            doubts["unseen_revision"] += ctx._is_final() and current.closed.revision > 0
             doubts["mixed_results"] += current.is_mixed
-            current.closed, current.closings, current.unsent = None, [], None
+        current.closed, current.closings, current.unsent = None, [], None
         if is_overdue and not current.has_seen_lateness:
             doubts["repeated_timer"] += len(ctx._outputs) - len(ctx._results) > without_window
         return current.has_later_window
 
-    def _call(self, entry: Entry, now: int, handler: Callable[[Any], object]) -> None:
-        stage, key = self.stage, self.ctx.key
-        is_checked = self.checked_keys is None or key in self.checked_keys
-        before = None
-        current.late_at = now if self.ctx.time < now else None
+    def _call(self, entry: Entry, now: int, event: tuple[bytes, Any] | None) -> bool:
+        """Calls `handle` with an event after its line, or else `wake`. Returns whether it has succeeded."""
+        stage, ctx = self.stage, self.ctx
+        is_checked = self.checked_keys is None or ctx.key in self.checked_keys
+        current.late_at = now if ctx.time < now else None
         current.lost_until = entry.past[0] if entry.past else None
+        current.cut_at = entry.cut[0] if entry.cut else None
         try:
-            actor = stage.live(key, entry)
-            before = stage.encoded(key, actor, copy(entry.kept)) if is_checked else None
-            refusal = self._refusal_of(handler, actor)
-            if (
-                is_checked
-                and (size := len(stage.encoded(key, actor, copy(entry.kept)).encode())) > STATE_BYTES_MAX
-            ):
-                raise StreamStuck(
-                    f"the state of {stage.name(key)} would have {size} bytes, which is too large"
-                )
+            refusal = self._refusal_of(stage.live(ctx.key, entry), event)
+            if is_checked and refusal is None:
+                self._check_state(entry)
         except StreamStuck as error:
             if not is_checked:
                 raise
-            entry.state, refusal = before or entry.state, str(error)
-        current.late_at = current.lost_until = None
+            refusal = str(error)
+        if refusal is None:
+            entry.calls.append((ctx.time, event and event[0], *circumstances(current)))
+        current.late_at = current.lost_until = current.cut_at = None
         if refusal is not None:
-            self._set_aside(refusal)
+            self._give_up(entry, refusal)
+        return refusal is None
 
-    def _refusal_of(self, handler: Callable[[Any], object], actor: Any) -> str | None:
+    def _refusal_of(self, actor: Any, event: tuple[bytes, Any] | None) -> str | None:
         try:
-            handler(actor)
+            if event is None:
+                actor.wake(self.ctx)
+            else:
+                actor.handle(event[1], self.ctx)
         except Exception as error:
             return f"{self.stage.name(self.ctx.key)} has refused it: {explained(error)}"
         return None
 
+    def _check_state(self, entry: Entry) -> None:
+        stage, key = self.stage, self.ctx.key
+        if (size := len(stage.encoded(key, entry.state, copy(entry.kept)).encode())) > STATE_BYTES_MAX:
+            raise StreamStuck(f"the state of {stage.name(key)} would have {size} bytes, which is too large")
+
+    def _give_up(self, entry: Entry, refusal: str | None) -> None:
+        """Sets the event or the timer aside, and undoes its call. Without a refusal, it was skipped."""
+        ctx = self.ctx
+        self.bad.append((ctx._cause, refusal))
+        while ctx._has_emitted():
+            del ctx._causes[-1], ctx._outputs[-1]
+            ctx._results.pop(len(ctx._outputs), None)
+        ctx._orders.clear()
+        if refusal is not None and type(entry.state) is not str:
+            undo(self.stage, ctx.key, entry, self.events.read)
+        if ctx._cause >= self.count:
+            # Otherwise the next timer would meet the window that this one should have closed.
+            entry.lose_windows(ctx.time)
+        elif entry.is_new():
+            ctx.forget()
+
     def _obey(self, entry: Entry, now: int, root: int) -> None:
         key, orders, timers = self.ctx.key, self.ctx._orders, entry.timers or set()
         final_ends: Container[int] = ()
-        if len(orders) > 1 or (orders and orders[0][0] == LEFT_OUT):
+        if len(orders) > 1 or (orders and orders[0][0] != WAKE_AT):
             self.doubts["left_out"] += (LEFT_OUT, 0) in orders
+            for doubt in [name for order, name in orders if order == DOUBT]:
+                self.doubts[doubt] += 1
             final_ends = {end for order, end in orders if order == FINAL}
-            self._seal_windows()
+            self.ctx._seal_windows()
         if self.ctx.time < now and any(it == CANCEL_WAKE for it, _ in orders):
             self._spare_timers_of_windows(entry)
         for order, time in orders:
@@ -295,45 +341,51 @@ class Round:
                     # A `wake` may count on a window, so the timer of a final one does not fire again.
                     continue
                 if time <= now:
-                    self.overdue.setdefault(key, {})[time], self.now = root, now
+                    self.overdue.setdefault(key, OverdueTimers()).set(time, root)
+                    self.now = now
                 elif time not in timers:
                     timers.add(time)
                     heappush(self.stage.heap, (time, key))
             elif order == CANCEL_WAKE:
                 timers.discard(time)
-                self.overdue.get(key, {}).pop(time, None)
+                if key in self.overdue:
+                    self.overdue[key].cancel(time)
             elif order == FORGET:
-                self.overdue.pop(key, None)
-                if any(it == CLOSED for it, _ in orders):
-                    timers, self.stage.has_hidden_keys = {HIDDEN}, True
-                    entry.hide(self.ctx.time, max((gap for it, gap in orders if it == GAP), default=0))
-                else:
-                    del self.stage.entries[key]
+                self._forget(entry)
+                timers = {HIDDEN}
                 break
         entry.timers = timers or None
         orders.clear()
 
+    def _forget(self, entry: Entry) -> None:
+        """Deletes a key. One that has had windows stays hidden, so that no part of one is sent.
+
+        It keeps its state for late events only if it has just closed a window.
+        """
+        stage, key, orders = self.stage, self.ctx.key, self.ctx._orders
+        self.overdue.pop(key, None)
+        survey = stage.survey(key, entry.state)
+        entry.cut_windows(survey.open_tumbling)
+        if any(it == CLOSED for it, _ in orders):
+            entry.hide(self.ctx.time, max((gap for it, gap in orders if it == GAP), default=0))
+        elif survey.last_ends or entry.past:
+            entry.state, entry.kept, entry.snapshot, entry.calls = stage.cls(), None, None, []
+            entry.lose_windows(min(max(survey.last_ends, default=NEVER), self.ctx.time))
+            entry.hide(entry.past[0] if entry.past else NEVER, 0)
+        else:
+            del stage.entries[key]
+            return
+        stage.has_hidden_keys = True
+
     def _has_window_to_close(self, entry: Entry, time: int) -> bool:
-        return any(end <= time for end in self.stage.open_ends(self.ctx.key, entry.state))
-
-    def _is_final(self) -> bool:
-        """Whether what the running handler sends cannot be revised."""
-        return current.sends_once and self.ctx._cause not in self.ctx._asking
-
-    def _seal_windows(self) -> None:
-        """Makes the windows final that the handler has closed and sent without looking at the revision."""
-        ctx, orders = self.ctx, self.ctx._orders
-        has_sent = self._is_final() and ctx._causes[-1:] == [ctx._cause]
-        if has_sent and (ends := [end for order, end in orders if order == CLOSED]):
-            for field in [it for order, it in orders if order == CLOSING]:
-                field._seal(max(ends))
+        return any(end <= time for end in self.stage.survey(self.ctx.key, entry.state).open_ends)
 
     def _spare_timers_of_windows(self, entry: Entry) -> None:
         """A handler that cancels its previous timer does not expect an earlier event.
 
         That timer stays if it is at the end of an open window, or would be moved to before one.
         """
-        orders, ends = self.ctx._orders, self.stage.open_ends(self.ctx.key, entry.state)
+        orders, ends = self.ctx._orders, self.stage.survey(self.ctx.key, entry.state).open_ends
         latest = max((time for it, time in orders if it == WAKE_AT), default=inf)
         orders[:] = [
             (order, time)
@@ -342,45 +394,6 @@ class Round:
         ]
 
     def _timers_end(self, entry: Entry) -> bool:
-        key = self.ctx.key
-        if key not in self.endings:
-            # What the windows of the copy find is of no interest.
-            current.orders = None
-            try:
-                copied = self.stage.codec.load(json.loads(self.stage.encoded(key, entry.state)))
-                self.endings[key] = _rehearse(copied, set(entry.timers or ()), self.ctx)
-            except StreamStuck:
-                self.endings[key] = False
-            current.orders = self.ctx._orders
-        return self.endings[key]
-
-    def _set_aside(self, reason: str) -> None:
-        ctx = self.ctx
-        self.bad.append((ctx._cause, reason))
-        while ctx._causes and ctx._causes[-1] == ctx._cause:
-            del ctx._causes[-1], ctx._outputs[-1]
-            ctx._results.pop(len(ctx._outputs), None)
-        ctx._orders.clear()
-
-
-def _rehearse(actor: Any, timers: set[int], real: Context) -> bool:
-    """Fires the timers of an actor without any effect, and returns whether none is left in the end."""
-    orders = real._orders
-    for _ in range(TIMERS_AFTER_END_MAX + len(timers) + 1):
-        for order, time in orders:
-            if order == FORGET:
-                return True
-            if order == WAKE_AT:
-                timers.add(time)
-            elif order == CANCEL_WAKE:
-                timers.discard(time)
-        if not timers:
-            return True
-        ctx = Context()
-        ctx.key, ctx.time, orders = real.key, min(timers), ctx._orders
-        timers.remove(ctx.time)
-        try:
-            actor.wake(ctx)
-        except Exception:
-            orders.clear()
-    return False
+        if self.ctx.key not in self.endings:
+            self.endings[self.ctx.key] = timers_end(self.stage, entry, self.ctx)
+        return self.endings[self.ctx.key]

@@ -23,11 +23,14 @@ from .._durable.readers import reader_of
 from .._durable.reading import Mismatch, Reader, Reading, Rules
 from .._durable.values import report_losses
 from .._serving.answers import to_json
-from .closing import Session, Tumbling
+from .closing import Closing, Session, Tumbling
+from .setting import current
 from .windows import Decayed, Sliding
 
 #: The key under which a value with unions has the table of its classes.
 NAMES = "__classes__"
+#: The key beside a stored window that says up to when it has missed events.
+MISSED = "missed"
 WINDOWS = (Sliding, Tumbling, Session, Decayed)
 SCALARS: dict[Any, tuple[type, ...]] = {
     str: (str,),
@@ -152,13 +155,18 @@ def _window(kind: Any, default: Any) -> Codec:
         data = _exactly(kind, value).dump()
         if data[0] == span:
             data[0] = -data[0]
+        if isinstance(value, Closing) and value._missed_until is not None:
+            return {kind.__name__: data, MISSED: value._missed_until}
         return {kind.__name__: data}
 
     def load(stored: Any) -> Any:
         if type(stored) is not dict or kind.__name__ not in stored:
             raise Mismatch(f"is no {kind.__name__}")
         length, *rest = stored[kind.__name__]
-        return kind.load([abs(length), *rest], default if length < 0 else None)
+        window = kind.load([abs(length), *rest], default if length < 0 else None)
+        if isinstance(window, Closing):
+            window._missed_until = stored.get(MISSED)
+        return window
 
     return Codec(dump, load)
 
@@ -229,6 +237,8 @@ def _dataclass(kind: Any, owner: StateCodec) -> Codec:
             raise error.within(f".{name}") from None
         if owner.kept is not None:
             owner.kept.add_to(stored, value)
+            if current.called_until is not None:
+                stored.update({name: _marked(stored[name]) for name in stored.keys() - codecs.keys()})
         return stored
 
     def load(stored: Any) -> Any:
@@ -259,6 +269,17 @@ def _dataclass(kind: Any, owner: StateCodec) -> Codec:
             _window(hint, make()) if hint in WINDOWS and callable(make) else _codec(hint, owner)
         )
     return owner.begun[kind]
+
+
+def _marked(unknown: Any) -> Any:
+    """Tells the windows in a field that this code does not know up to when they have missed events."""
+    if isinstance(unknown, list):
+        return list(map(_marked, unknown))
+    if not isinstance(unknown, dict):
+        return unknown
+    if unknown.keys() - {MISSED} in ({Tumbling.__name__}, {Session.__name__}):
+        return {**unknown, MISSED: current.called_until}
+    return {key: _marked(it) for key, it in unknown.items()}
 
 
 def _other(kind: Any, owner: StateCodec) -> Codec:

@@ -14,7 +14,7 @@ from .._process.run import serve
 from .._runtime import parcel
 from .cursor import Cursor
 from .errors import StreamStuck
-from .events import decode
+from .events import Events, decode
 from .marks import marks
 from .typed import reader_of
 
@@ -44,8 +44,7 @@ class Worker(Actor):
         self.cursor.clear()
         read = decode if method == "restore" else self.readers[number]
         try:
-            # A value that is decoded just before its use is still in the cache.
-            lines = run(map(read, bytes(values).split(b"\n")[:-1]), **decode(details))
+            lines = run(Events(bytes(values).split(b"\n")[:-1], read), **decode(details))
             answer: dict[str, Any] = {"Ok": _payload("\n".join(lines))}
             self.cursor.clear()
         except StreamStuck as error:

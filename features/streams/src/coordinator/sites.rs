@@ -183,8 +183,10 @@ impl Sites {
             }
         }
         self.tell_readers(|| ReaderMsg::Open);
-        (0..plan.workers.len()).for_each(|it| self.post.send(Letter::Worker(it, WorkerMsg::Open)));
-
+        let gaps = store.gaps(graph);
+        for worker in 0..plan.workers.len() {
+            self.post.send(Letter::Worker(worker, WorkerMsg::Open(gaps.clone())));
+        }
         Ok(())
     }
 

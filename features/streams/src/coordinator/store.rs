@@ -8,9 +8,9 @@ use mobula_durable::log::Log;
 use super::warnings::Warnings;
 use crate::batch::PartitionId;
 use crate::error::{Halt, Repair};
-use crate::format::{Checkpoint, History, Record, Rewound, Round, SHARDS, Section, Tick};
+use crate::format::{Checkpoint, Gap, History, Record, Rewound, Round, SHARDS, Section, Tick};
 use crate::graph::Graph;
-use crate::time::{NEVER, now};
+use crate::time::{Millis, NEVER, now};
 
 /// The positions of the partitions of each source, by its name.
 pub(super) type Starts = BTreeMap<String, Vec<(u32, Position)>>;
@@ -46,6 +46,7 @@ impl Store {
         }
         if self.history.last_round > 0 {
             check_fit(&self.history, graph)?;
+            note_new_stages(&mut self.history, graph);
         }
         (self.history.sources, self.history.kinds) = (graph.source_names(), graph.kinds());
         // These belong to a checkpoint that was not completed.
@@ -53,6 +54,15 @@ impl Store {
         self.history.former_until.get_or_insert(self.history.last_round);
         self.find_starts(name, graph).await?;
         self.save().await
+    }
+
+    /// Returns what the state of each stage lacks.
+    pub(super) fn gaps(&self, graph: &Graph) -> Vec<Gap> {
+        let gap_of = |kind: &String| {
+            let own = self.history.gaps.get(kind).copied().unwrap_or_default();
+            Gap { missed_until: own.missed_until.max(self.history.missed_until) }
+        };
+        graph.kinds().iter().map(gap_of).collect()
     }
 
     /// Returns the positions after which partitions are read that no checkpoint has.
@@ -149,7 +159,12 @@ impl Store {
     }
 
     /// Deletes all state, and lets the stream read on after other positions. Its rounds keep counting.
-    pub(super) async fn rewind(&mut self, starts: Starts, is_quiet: bool) -> Result<(), Halt> {
+    pub(super) async fn rewind(
+        &mut self,
+        starts: Starts,
+        missed_until: Option<Millis>,
+        is_quiet: bool,
+    ) -> Result<(), Halt> {
         let History { checkpoint, rewound, last_round, .. } = &mut self.history;
         let (end, watermark) = (checkpoint.parts.end, checkpoint.tick.watermark);
         let from = rewound.map_or(watermark, |earlier| earlier.from.max(watermark));
@@ -162,7 +177,8 @@ impl Store {
             totals: checkpoint.totals.clone(),
         };
         self.history.rounds.clear();
-        self.history.starts = starts;
+        self.history.gaps.clear();
+        (self.history.starts, self.history.missed_until) = (starts, missed_until);
         if let Some(log) = &mut self.log {
             log.delete_parts(0..end);
         }
@@ -186,6 +202,14 @@ impl Store {
     async fn save(&mut self) -> Result<(), Halt> {
         let Some(log) = &mut self.log else { return Ok(()) };
         Ok(log.replace(&Record::History(Box::new(self.history.clone()))).await?)
+    }
+}
+
+/// A stage that a deploy has added begins at the checkpoint.
+fn note_new_stages(history: &mut History, graph: &Graph) {
+    let missed_until = Some(history.checkpoint.tick.watermark).filter(|time| *time > NEVER);
+    for kind in graph.kinds().into_iter().filter(|kind| !history.kinds.contains(kind)) {
+        history.gaps.insert(kind, Gap { missed_until });
     }
 }
 

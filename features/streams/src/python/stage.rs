@@ -53,6 +53,7 @@ struct Round<'a> {
     until: Millis,
     lateness: Lateness,
     sends_once: bool,
+    missed_until: Option<Millis>,
     /// The index, the own time and the origin of each event that is late or has one, and whether it is skipped.
     unusual: Vec<(usize, Millis, Option<Origin>, bool)>,
     skipped_timers: Vec<(Millis, String)>,
@@ -222,6 +223,7 @@ impl Actors {
             until: tick.until(),
             lateness: scope.lateness,
             sends_once: scope.sends_once[self.name.number],
+            missed_until: scope.gaps[self.name.number].missed_until,
             unusual: unusual.collect(),
             skipped_timers: repairs
                 .skipped
@@ -308,7 +310,7 @@ impl Actors {
         for ((key, last_event, timers), state) in keys.into_iter().zip(states) {
             self.table.apply(&key, Order::Forget);
             let occasion = Occasion::Event { now: last_event, time: last_event };
-            *self.table.touch(&key, occasion).0 = State::Stored(state[..].into());
+            *self.table.touch(&key, occasion).state = State::Stored(state[..].into());
             self.table.restore_timers(&key, &timers);
             if state.is_empty() {
                 self.table.apply(&key, Order::Forget);

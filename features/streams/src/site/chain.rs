@@ -45,6 +45,7 @@ impl Chain {
             deadline: post.graph.deadline,
             lateness: post.graph.lateness,
             sends_once: (0..post.graph.stages.len()).map(|it| post.graph.sends_once(it)).collect(),
+            gaps: Vec::new(),
             watch: post.watch_for(me),
             tell: Box::new(move |remark| status.notify(Notice::Remark(me, remark))),
             repairs: post.plan.repairs.clone(),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::batch::{Batch, PartitionId, Place, Stamp, Unsendable};
 use crate::error::{Halt, Repair, StreamError};
-use crate::format::{Chunk, Repairs, Rewound, Round, Section, Tick};
+use crate::format::{Chunk, Gap, Repairs, Rewound, Round, Section, Tick};
 use crate::status::SetAside;
 use crate::steps::{Doubt, Form, Holdings, Refusal, Remark};
 use crate::time::Millis;
@@ -87,7 +87,8 @@ pub(crate) enum WorkerMsg {
         stage: usize,
         keys: Bytes,
     },
-    Open,
+    /// It has the gap of each stage.
+    Open(Vec<Gap>),
     /// Each sender has one for each round, even without events.
     Events {
         stage: usize,

@@ -52,7 +52,8 @@ impl StreamWorker {
     async fn take(&mut self, message: WorkerMsg) -> Result<(), Halt> {
         match message {
             WorkerMsg::Restore { stage, keys } => self.shares[stage].stage.restore(&keys)?,
-            WorkerMsg::Open => {
+            WorkerMsg::Open(gaps) => {
+                self.chain.scope.gaps = gaps;
                 for share in &mut self.shares {
                     share.stage.open(&mut self.chain.scope).await?;
                 }

@@ -15,12 +15,15 @@ pub(crate) enum Doubt {
     DroppedRevision,
     StrayRevision,
     WithheldRevision,
+    PartialWindow,
+    OutOfOrder,
+    UnsplitSession,
 }
 
 impl Doubt {
     /// Whether it counts in the total `left_out`.
     pub(crate) fn leaves_out(self) -> bool {
-        matches!(self, Self::LeftOut | Self::WithheldRevision)
+        matches!(self, Self::LeftOut | Self::WithheldRevision | Self::PartialWindow)
     }
 
     /// Returns the warning about the stage of this kind or the sink of this name, with the remedy.
@@ -52,6 +55,15 @@ impl Doubt {
             }
             Self::WithheldRevision => {
                 "only appends, so revised windows were left out of it, and it lacks their late events: raise `disorder`, or if its readers keep the last result of each window, state `lateness` or look at `ctx.revision`"
+            }
+            Self::PartialWindow => {
+                "has withheld windows of which it has seen only a part, as it does after a rewind, a `forget`, a failed `wake`, or a deploy that adds a window: to get them, rewind the stream to before their start"
+            }
+            Self::OutOfOrder => {
+                "has emitted results for late events after later ones of their keys, so those results differ from the ones in the order of time: raise `disorder` or `idle_after`, look at `ctx.is_late` in `handle`, or divert late events with `late`"
+            }
+            Self::UnsplitSession => {
+                "has a `Session` of results that a revision has moved, and which may therefore be too long: declare both windows with `group_by` and `window`, whose sessions split again"
             }
         };
         format!("{kind} {what}")

@@ -11,7 +11,7 @@ use super::Doubt;
 use super::passages::Passages;
 use super::watch::Watch;
 use crate::batch::{Batch, Event, Place, Stamp};
-use crate::format::Repairs;
+use crate::format::{Gap, Repairs};
 use crate::time::{Millis, backoff, pause};
 use crate::windows::Lateness;
 
@@ -26,6 +26,8 @@ pub(crate) struct Scope {
     pub(crate) lateness: Lateness,
     /// For each stage, what [`Graph::sends_once`](crate::graph::Graph::sends_once) says.
     pub(crate) sends_once: Vec<bool>,
+    /// What each stage lacks. Only workers know it, once they are open.
+    pub(crate) gaps: Vec<Gap>,
     pub(crate) watch: Arc<Watch>,
     pub(crate) tell: Box<dyn Fn(Remark) + Send + Sync>,
     pub(crate) repairs: Repairs,

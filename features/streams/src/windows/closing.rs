@@ -1,9 +1,9 @@
 //! The windows that have an end, at which a timer closes them.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::panes::{Panes, Shape};
-use super::{Merge, Stats};
+use super::{Merge, Stats, survey};
 use crate::time::Millis;
 
 /// What [`Tumbling::close`] and [`Session::close`] return.
@@ -34,7 +34,7 @@ pub struct Window<V = Stats> {
 /// assert_eq!(sales.close(end - 1), None);
 /// assert_eq!(sales.close(end).map(|it| (it.start, it.end, it.value.sum)), Some((0, MINUTE, 20.0)));
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(transparent)]
 pub struct Tumbling<const SPAN: Millis, V = Stats>(Panes<V>);
 
@@ -51,9 +51,17 @@ impl<const SPAN: Millis, V: Merge> Tumbling<SPAN, V> {
         self.0.end()
     }
 
-    /// Closes and returns the oldest open window, if it is over at `now`.
+    /// Closes and returns the oldest open window, if it is over at `now`. A window of which the stream has seen
+    /// only a part is withheld and counted.
     pub fn close(&mut self, now: Millis) -> Option<Window<V>> {
         self.0.close(Shape::Tumbling(SPAN), now)
+    }
+}
+
+impl<const SPAN: Millis, V: Serialize> Serialize for Tumbling<SPAN, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        survey::show(|survey| self.0.open().for_each(|window| survey.add_open_tumbling(window)));
+        self.0.serialize(serializer)
     }
 }
 
@@ -91,7 +99,8 @@ impl<const GAP: Millis, V: Merge> Session<GAP, V> {
         self.0.end()
     }
 
-    /// Closes and returns the oldest open session, if it is over at `now`.
+    /// Closes and returns the oldest open session, if it is over at `now`. A session of which the stream may have
+    /// missed the beginning is withheld and counted.
     pub fn close(&mut self, now: Millis) -> Option<Window<V>> {
         self.0.close(Shape::Session(GAP), now)
     }

@@ -8,9 +8,11 @@ mod panes;
 mod setting;
 mod sliding;
 mod stats;
+mod survey;
 
 pub use self::closing::{Session, Tumbling, Window};
 pub use self::decayed::Decayed;
-pub(crate) use self::setting::{Findings, Lateness, Origin, Setting, open_ends};
+pub(crate) use self::setting::{Findings, Lateness, Origin, Setting};
 pub use self::sliding::Sliding;
 pub use self::stats::{Merge, Stats};
+pub(crate) use self::survey::{Survey, having_missed, survey};

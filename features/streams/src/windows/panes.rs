@@ -8,25 +8,25 @@
 //!   changed, so that a result which is made of several is whole.
 //! - **PN-4** In a stage that sends its windows once, those that a handler has sent without looking at the revision
 //!   take no further value. They are dropped as if their lateness had passed, so a restart changes nothing.
+//! - **PN-5** A window that may lack a part is closed without a result.
+
+mod stored;
 
 use std::collections::VecDeque;
-use std::fmt;
-use std::marker::PhantomData;
 use std::ops::Range;
 
-use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde::ser::SerializeStruct;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
-use super::setting::{Findings, Origin, Seal, Setting, show_open};
-use super::{Merge, Window};
+use super::setting::{Findings, Origin, Seal, Setting};
+use super::{Merge, Window, survey};
 use crate::batch::hash;
-use crate::limits::REPLACEABLE_RESULTS_MAX;
 use crate::time::Millis;
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Panes<V> {
     content: Content<V>,
+    /// The key has had events up to this time while its code lacked this field.
+    missed_until: Option<Millis>,
     /// What the last handler that has called `close` has decided, until that is part of the content (PN-4).
     seal: Option<(Shape, Seal)>,
 }
@@ -52,17 +52,6 @@ struct Content<V> {
     id: u64,
 }
 
-/// A [`Content`] as it is stored, whose horizon includes the seal.
-#[derive(Serialize)]
-#[serde(rename = "Content")]
-struct StoredContent<'a, V> {
-    horizon: Option<Millis>,
-    panes: &'a [Pane<V>],
-    parts: &'a VecDeque<(Millis, Origin, V)>,
-    settled: Option<Millis>,
-    id: u64,
-}
-
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Pane<V> {
     start: Millis,
@@ -71,6 +60,12 @@ struct Pane<V> {
     /// How often it has been closed.
     results: u32,
     is_open: bool,
+}
+
+impl<V: Default> Default for Panes<V> {
+    fn default() -> Self {
+        Self { content: Content::default(), missed_until: survey::missed_until(), seal: None }
+    }
 }
 
 impl<V: Merge> Panes<V> {
@@ -91,7 +86,7 @@ impl<V: Merge> Panes<V> {
         let end = pane.end;
         match setting.origin {
             None => pane.value.merge(&value),
-            Some(origin) => content.add_part(time, origin, value, &setting),
+            Some(origin) => content.add_part(shape, (time, origin, value), &setting),
         }
         end
     }
@@ -105,19 +100,16 @@ impl<V: Merge> Panes<V> {
         if let Shape::Session(gap) = shape {
             Findings::note(|findings| findings.gap = findings.gap.max(gap));
         }
-        if let Some(until) = setting.lost_until {
-            content
-                .panes
-                .iter_mut()
-                .filter(|pane| pane.end <= until)
-                .for_each(|pane| pane.is_open = false);
-        }
+        let missed_until = self.missed_until.max(setting.missed_until);
+        let is_partial = |pane: &Pane<V>| shape.may_lack_a_part(pane, missed_until, &setting);
+        content.withhold(now, is_partial);
         let due = content
             .panes
             .iter()
             .position(|it| it.is_open)
             .filter(|it| content.panes[*it].end <= now);
-        let index = due.or_else(|| content.sibling(shape, now, &setting))?;
+        let sibling = || content.sibling(shape, now, &setting);
+        let index = due.or_else(sibling).filter(|it| !is_partial(&content.panes[*it]))?;
         let pane = &mut content.panes[index];
         let (start, end, revision, mut value) = (pane.start, pane.end, pane.results, V::default());
         (pane.is_open, pane.results) = (false, revision.saturating_add(1));
@@ -143,7 +135,7 @@ impl<V: Merge> Panes<V> {
     }
 
     pub(super) fn end(&self) -> Option<Millis> {
-        self.content.panes.iter().find(|pane| pane.is_open).map(|pane| pane.end)
+        self.open().next().map(|window| window.end)
     }
 
     /// Drops the windows that are final (PN-4), which a restored state may still have too.
@@ -160,7 +152,27 @@ impl<V: Merge> Panes<V> {
     }
 }
 
+impl Shape {
+    /// Whether some events of a window may have gone to no state, or to one that is lost (PN-5).
+    fn may_lack_a_part<V>(
+        self,
+        pane: &Pane<V>,
+        missed_until: Option<Millis>,
+        setting: &Setting,
+    ) -> bool {
+        let latest_partial_start = match self {
+            Self::Tumbling(_) => missed_until.max(setting.cut_at),
+            Self::Session(gap) => missed_until.map(|time| time.saturating_add(gap - 1)),
+        };
+        Some(pane.start) <= latest_partial_start || Some(pane.end) <= setting.lost_until
+    }
+}
+
 impl<V> Panes<V> {
+    pub(super) fn open(&self) -> impl Iterator<Item = Range<Millis>> {
+        self.content.panes.iter().filter(|pane| pane.is_open).map(|pane| pane.start..pane.end)
+    }
+
     /// Returns the time before which no value can count any more.
     fn horizon(&self) -> Option<Millis> {
         let Content { horizon, panes, .. } = &self.content;
@@ -200,14 +212,25 @@ impl<V: Merge> Content<V> {
         }
     }
 
+    /// Closes the windows that are due but partial (PN-5).
+    fn withhold(&mut self, now: Millis, is_partial: impl Fn(&Pane<V>) -> bool) {
+        let mut count = 0;
+        for pane in self.panes.iter_mut().filter(|it| it.is_open && it.end <= now && is_partial(it))
+        {
+            pane.is_open = false;
+            count += 1;
+        }
+        if count > 0 {
+            Findings::note(|findings| findings.withheld += count);
+            self.drop_old(now);
+        }
+    }
+
     /// Returns the closed pane that an overdue timer closes again (PN-3).
     fn sibling(&self, shape: Shape, now: Millis, setting: &Setting) -> Option<usize> {
         let mut is_due = false;
         Findings::note(|findings| is_due = !findings.closings.contains(&(self.id, now)));
-        is_due &= setting.is_overdue
-            && setting.allows(now)
-            && setting.lost_until < Some(now)
-            && matches!(shape, Shape::Tumbling(_));
+        is_due &= setting.is_overdue && setting.allows(now) && matches!(shape, Shape::Tumbling(_));
         self.panes.iter().rposition(|pane| pane.end == now).filter(|_| is_due)
     }
 
@@ -264,7 +287,12 @@ impl<V: Merge> Content<V> {
         pane
     }
 
-    fn add_part(&mut self, time: Millis, origin: Origin, value: V, setting: &Setting) {
+    fn add_part(
+        &mut self,
+        shape: Shape,
+        (time, origin, value): (Millis, Origin, V),
+        setting: &Setting,
+    ) {
         Findings::note(|findings| findings.has_seen_revision = true);
         let Self { panes, parts, .. } = self;
         let mut place = None;
@@ -272,6 +300,9 @@ impl<V: Merge> Content<V> {
             if origin.replaces(&parts[index].1) {
                 // The earlier result of a session has another time, which may be in another window.
                 pane_at(panes, parts[index].0).into_iter().for_each(Pane::reopen);
+                if parts[index].0 != time && matches!(shape, Shape::Session(_)) {
+                    Findings::note(|findings| findings.has_moved_in_session = true);
+                }
                 parts.remove(index);
                 place = Some(index);
             }
@@ -279,7 +310,7 @@ impl<V: Merge> Content<V> {
         parts.insert(place.unwrap_or(parts.len()), (time, origin, value));
         let now = setting.late_at.unwrap_or(origin.end);
         while let Some((_, oldest, _)) = self.parts.front()
-            && (self.parts.len() > REPLACEABLE_RESULTS_MAX
+            && (self.parts.len() > setting.lateness.results
                 || now.saturating_sub(oldest.end) >= setting.lateness.span)
             && let Some((time, oldest, value)) = self.parts.pop_front()
         {
@@ -316,80 +347,4 @@ fn mix(numbers: [u64; 2]) -> u64 {
 
 fn pane_at<V>(panes: &mut [Pane<V>], time: Millis) -> Option<&mut Pane<V>> {
     panes.get_mut(panes.partition_point(|pane| pane.end <= time))
-}
-
-/// In place of the end of the last closed window, this says that the second field is `content`. Formats
-/// without the names of fields need that.
-const HAS_CONTENT: Option<Millis> = Some(Millis::MIN);
-
-/// Windows that have nothing to revise keep the form `{closed, open: [[start, end, value], ..]}`.
-impl<V: Serialize> Serialize for Panes<V> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (Content { panes, parts, settled, id, .. }, horizon) = (&self.content, self.horizon());
-        show_open(panes.iter().filter(|pane| pane.is_open).map(|pane| pane.end));
-        let mut fields = serializer.serialize_struct("Windows", 2)?;
-        if *id == 0
-            && parts.is_empty()
-            && settled.is_none()
-            && panes.iter().all(|pane| pane.results == 0)
-        {
-            let open: Vec<_> = panes.iter().map(|it| (it.start, it.end, &it.value)).collect();
-            fields.serialize_field("closed", &horizon)?;
-            fields.serialize_field("open", &open)?;
-        } else {
-            fields.serialize_field("closed", &HAS_CONTENT)?;
-            let content = StoredContent { horizon, panes, parts, settled: *settled, id: *id };
-            fields.serialize_field("content", &content)?;
-        }
-        fields.end()
-    }
-}
-
-impl<'de, V: Deserialize<'de>> Deserialize<'de> for Panes<V> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_struct("Windows", &["closed", "open"], EitherForm(PhantomData))
-    }
-}
-
-struct EitherForm<V>(PhantomData<V>);
-
-impl<V> EitherForm<V> {
-    fn plain(horizon: Option<Millis>, open: Vec<(Millis, Millis, V)>) -> Content<V> {
-        let pane = |(start, end, value)| Pane { start, end, value, results: 0, is_open: true };
-        let panes = open.into_iter().map(pane).collect();
-        Content { horizon, panes, parts: VecDeque::new(), settled: None, id: 0 }
-    }
-
-    fn restored<E: Error>(content: Option<Content<V>>) -> Result<Panes<V>, E> {
-        Ok(Panes { content: content.ok_or_else(|| E::missing_field("open"))?, seal: None })
-    }
-}
-
-impl<'de, V: Deserialize<'de>> Visitor<'de> for EitherForm<V> {
-    type Value = Panes<V>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the windows of a `Tumbling` or a `Session`")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Panes<V>, A::Error> {
-        let (mut closed, mut open, mut content) = (None, None, None);
-        while let Some(name) = fields.next_key::<String>()? {
-            match name.as_str() {
-                "closed" => closed = fields.next_value()?,
-                "open" => open = Some(fields.next_value()?),
-                "content" => content = Some(fields.next_value()?),
-                _ => _ = fields.next_value::<IgnoredAny>()?,
-            }
-        }
-        Self::restored(content.or_else(|| Some(Self::plain(closed, open?))))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Panes<V>, A::Error> {
-        let content = match list.next_element()?.flatten() {
-            HAS_CONTENT => list.next_element()?,
-            closed => list.next_element()?.map(|open| Self::plain(closed, open)),
-        };
-        Self::restored(content)
-    }
 }

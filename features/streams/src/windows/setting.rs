@@ -8,7 +8,10 @@ use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{CLOSED_WINDOWS_DEFAULT, LATENESS_DEFAULT};
+use crate::limits::{
+    CLOSED_WINDOWS_DEFAULT, LATENESS_DEFAULT, REPLACEABLE_RESULTS_MAX,
+    REPLACEABLE_RESULTS_WITH_LATENESS_MAX,
+};
 use crate::time::{Millis, NEVER, millis};
 
 /// How long a closed window can be revised.
@@ -17,6 +20,8 @@ pub(crate) struct Lateness {
     pub(crate) span: Millis,
     /// The number of closed windows that one field keeps.
     pub(crate) windows: usize,
+    /// The number of results of other windows that one field can replace.
+    pub(crate) results: usize,
     /// Whether the program has stated it, and so has asked for revisions in all sinks.
     pub(crate) is_stated: bool,
 }
@@ -42,11 +47,15 @@ pub(crate) struct Setting {
     pub(crate) keep: Option<Millis>,
     /// What [`Graph::sends_once`](crate::graph::Graph::sends_once) says of the stage.
     pub(crate) sends_once: bool,
+    /// The stage has not seen all events up to this time, because it was added or rewound.
+    pub(crate) missed_until: Option<Millis>,
     /// The time that the stream has reached, if the event is late.
     pub(crate) late_at: Option<Millis>,
     pub(crate) origin: Option<Origin>,
-    /// The windows of the key before this time are lost, because it was forgotten or a timer was skipped.
+    /// The windows of the key before this time are lost, because it was forgotten or a timer has failed.
     pub(crate) lost_until: Option<Millis>,
+    /// The `Tumbling` windows that have begun by this time were open when the key was forgotten.
+    pub(crate) cut_at: Option<Millis>,
     /// A number that no other call of `wake` has. It is arbitrary, reaches no sink, and is 0 in `handle`.
     pub(crate) call: u64,
     pub(crate) is_overdue: bool,
@@ -70,6 +79,10 @@ pub(crate) struct Findings {
     /// Whether a field that has closed a window has a later one, which forgetting the key would lose.
     pub(crate) has_later_window: bool,
     pub(crate) is_left_out: bool,
+    /// The number of windows that were due, but lack a part.
+    pub(crate) withheld: u64,
+    /// Whether a revision has moved a result within a `Session`, which cannot shrink or split for that.
+    pub(crate) has_moved_in_session: bool,
     /// The ends of the windows that have left the event out only because the stage sends its windows once.
     pub(crate) final_ends: Vec<Millis>,
     /// Whether the handler or one of its windows knows that the event may be a revision.
@@ -94,19 +107,23 @@ thread_local! {
     /// The one thing that each `add` to any window has to know.
     static IS_REVISION: Cell<bool> = const { Cell::new(false) };
     static FINDINGS: RefCell<Option<Box<Findings>>> = const { RefCell::new(None) };
-    /// It is there during [`open_ends`].
-    static OPEN_ENDS: RefCell<Option<Vec<Millis>>> = const { RefCell::new(None) };
 }
 
 impl Lateness {
     pub(crate) fn stated(span: Millis) -> Self {
-        Self { span, windows: u32::MAX as usize, is_stated: true }
+        let (windows, results) = (u32::MAX as usize, REPLACEABLE_RESULTS_WITH_LATENESS_MAX);
+        Self { span, windows, results, is_stated: true }
     }
 }
 
 impl Default for Lateness {
     fn default() -> Self {
-        Self { span: millis(LATENESS_DEFAULT), windows: CLOSED_WINDOWS_DEFAULT, is_stated: false }
+        Self {
+            span: millis(LATENESS_DEFAULT),
+            windows: CLOSED_WINDOWS_DEFAULT,
+            results: REPLACEABLE_RESULTS_MAX,
+            is_stated: false,
+        }
     }
 }
 
@@ -121,11 +138,6 @@ impl Origin {
 }
 
 impl Setting {
-    /// Returns the setting for an event that is in time, and follows from no window.
-    pub(crate) fn of_stage(lateness: Lateness, keep: Option<Millis>, sends_once: bool) -> Self {
-        Self { lateness, keep, sends_once, ..Self::default() }
-    }
-
     #[inline]
     pub(crate) fn current() -> Self {
         CURRENT.get().unwrap_or_default()
@@ -187,9 +199,10 @@ impl Findings {
         self.unsent.is_some() && self.closed.is_some_and(|window| window.revision > 0)
     }
 
-    /// Makes the windows that the handler has closed final (PN-4).
+    /// Makes the windows final that the handler has closed and sent without looking at the revision (PN-4).
     pub(crate) fn seal_windows(&self) {
         if let Some(seal) = &self.seal
+            && !self.has_asked_for_revision
             && let Some(end) = self.closings.iter().map(|(_, end)| *end).max()
         {
             seal.get_or_init(|| end);
@@ -209,18 +222,6 @@ impl Findings {
     pub(super) fn leave_out() {
         Self::note(|findings| (findings.is_left_out, findings.has_seen_revision) = (true, true));
     }
-}
-
-/// Returns the ends of the open windows of a state that `serialize` writes. Nothing else visits all its fields.
-pub(crate) fn open_ends(serialize: impl FnOnce()) -> Vec<Millis> {
-    OPEN_ENDS.set(Some(Vec::new()));
-    serialize();
-    OPEN_ENDS.take().unwrap_or_default()
-}
-
-/// Is the other side of [`open_ends`].
-pub(super) fn show_open(ends: impl Iterator<Item = Millis>) {
-    OPEN_ENDS.with_borrow_mut(|all| all.as_mut().map(|all| all.extend(ends)));
 }
 
 /// Leaves a revision out of a window that cannot take its earlier result back. Returns whether it has.

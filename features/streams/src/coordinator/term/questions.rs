@@ -16,6 +16,7 @@ pub(super) enum Order {
     Repair(Option<Repair>, Answer<()>),
     Rewind {
         starts: Starts,
+        time: Millis,
         output: Rewind,
         reply: Answer<()>,
     },
@@ -53,7 +54,7 @@ impl Term {
             }
             Question::Rewind { time, output, reply } => {
                 match starts_at(&self.shared.graph, time).await {
-                    Ok(starts) => self.order = Some(Order::Rewind { starts, output, reply }),
+                    Ok(starts) => self.order = Some(Order::Rewind { starts, time, output, reply }),
                     Err(why) => reply.send(refused(why)),
                 }
             }
@@ -64,13 +65,14 @@ impl Term {
         let reply = match order {
             Order::Repair(None, reply) => reply,
             Order::Repair(Some(repair), reply) => store.repair(&repair).await.map(|()| reply)?,
-            Order::Rewind { starts, output, reply } => {
+            Order::Rewind { starts, time, output, reply } => {
                 if let Err(why) = check_sources(&store.history, &self.shared.graph) {
                     reply.send(Err(StreamError::Invalid(format!("that would not help: {why}"))));
                     return Ok(());
                 }
                 (self.lags, self.standby) = (None, None);
-                store.rewind(starts, output == Rewind::Quiet).await.map(|()| reply)?
+                let missed_until = missed_until(&self.shared.graph, time);
+                store.rewind(starts, missed_until, output == Rewind::Quiet).await.map(|()| reply)?
             }
         };
         self.announce(StreamState::Starting, None);
@@ -136,6 +138,11 @@ pub(super) fn advice(repair: Option<&Repair>, stream: &str) -> (Action, String) 
         Some(Repair::ForgetKind(_)) => (Action::Accept, "deletes that state"),
     };
     (action, format!("`mobula streams {} {stream}` {effect}", format!("{action:?}").to_lowercase()))
+}
+
+/// Returns up to when a stream lacks events if it is rewound to a time. The history before `then` may have all.
+fn missed_until(graph: &Graph, time: Millis) -> Option<Millis> {
+    (time > graph.output_from).then(|| time - 1)
 }
 
 /// Returns the positions from which a rewound stream reads. History before `then` is read whole.

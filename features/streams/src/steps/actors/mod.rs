@@ -9,10 +9,13 @@
 //! - **AT-3** A late event takes no timer away from an open window of its key.
 //! - **AT-4** A late event for a final window does not fire its timer again, and brings a forgotten key back only
 //!   for another timer or window.
+//! - **AT-5** The state, the timers and the results of a call take effect together, or not at all.
 
 mod call;
 mod orders;
 mod state;
+mod undo;
+mod unknown;
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::ready;
@@ -20,7 +23,8 @@ use std::future::ready;
 use bytes::Bytes;
 
 use self::call::Call;
-use self::state::{encode, live_actor};
+use self::state::{Live, encode};
+use self::undo::CallLog;
 use super::keyed::{KeyOf, StageName};
 use super::scope::text_if_unrecorded;
 use super::table::{Occasion, StateTable};
@@ -29,7 +33,7 @@ use crate::actor::{StreamActor, StreamContext};
 use crate::batch::{Batch, Event, Events, Place, Stamp, typed};
 use crate::error::{Halt, Repair, Work, catch_panic};
 use crate::format::{Shards, Tick};
-use crate::limits::TIMER_OUTPUTS_MAX;
+use crate::limits::{CALL_LOG_BYTES, TIMER_OUTPUTS_MAX};
 use crate::time::Millis;
 use crate::windows::Setting;
 
@@ -39,7 +43,8 @@ const PREFETCHED_KEYS: usize = 32;
 pub(super) struct KeyedActors<A: StreamActor> {
     name: StageName,
     key_of: KeyOf<A::In>,
-    table: StateTable<A>,
+    table: StateTable<Live<A>>,
+    log: CallLog,
     ctx: StreamContext<A>,
     /// The other fields belong to the current round.
     tick: Tick,
@@ -58,6 +63,7 @@ impl<A: StreamActor> KeyedActors<A> {
             name: StageName::new(number, A::KIND),
             key_of,
             table: StateTable::new(A::KEEP, lateness),
+            log: CallLog::default(),
             ctx: StreamContext::new(String::new()),
             tick: Tick::default(),
             outputs: Events::new(),
@@ -71,8 +77,14 @@ impl<A: StreamActor> KeyedActors<A> {
         let watch = scope.watch.clone();
         let _watched = watch.begin(A::KIND, Place::Handler);
         // Most events need no other setting than this.
-        let sends_once = scope.sends_once[self.name.number];
-        let _setting = Setting::of_stage(scope.lateness, A::KEEP, sends_once).enter();
+        let setting = Setting {
+            lateness: scope.lateness,
+            keep: A::KEEP,
+            sends_once: scope.sends_once[self.name.number],
+            missed_until: scope.gaps[self.name.number].missed_until,
+            ..Setting::default()
+        };
+        let _setting = setting.enter();
         // However many keys there are, the timers of each may emit an event.
         self.timer_outputs_left =
             TIMER_OUTPUTS_MAX + self.table.holdings().keys as usize + events.len();
@@ -90,7 +102,20 @@ impl<A: StreamActor> KeyedActors<A> {
         self.fire_overdue(scope)?;
         self.fire_timers(self.tick.until(), scope)?;
         self.endings.clear();
+        self.bound_log();
         Ok(Box::new(std::mem::take(&mut self.outputs)))
+    }
+
+    /// Replaces a long log of calls by snapshots, since the next checkpoint may be far off.
+    fn bound_log(&mut self) {
+        if self.log.bytes() > CALL_LOG_BYTES.max(self.table.bytes()) {
+            // A state that cannot be stored still needs its calls, and the next checkpoint reports it.
+            let mut is_needed = false;
+            self.table.for_each_changed(|live| is_needed |= live.take_snapshot().is_err());
+            if !is_needed {
+                self.log.clear();
+            }
+        }
     }
 
     #[inline]
@@ -102,7 +127,8 @@ impl<A: StreamActor> KeyedActors<A> {
         }
         self.ctx.key = key;
         let occasion = Occasion::Event { now, time };
-        let call = Call { stamp: &stamp, root: &stamp, occasion, text: &text };
+        let logged = Some(self.log.add_event(&value));
+        let call = Call { stamp: &stamp, root: &stamp, occasion, text: &text, logged };
         self.call(&call, scope, |actor, ctx| actor.handle(value, ctx))
     }
 
@@ -158,7 +184,7 @@ impl<A: StreamActor> KeyedActors<A> {
     ) -> Result<(), Halt> {
         let outputs_before = self.outputs.len();
         self.ctx.key = key;
-        let call = Call { stamp, root, occasion: Occasion::Timer, text: "" };
+        let call = Call { stamp, root, occasion: Occasion::Timer, text: "", logged: None };
         self.call(&call, scope, A::wake)?;
         // An overdue timer takes time even if it emits nothing, and the gap may be decades long.
         let used = (self.outputs.len() - outputs_before).max(usize::from(stamp != root));
@@ -168,8 +194,8 @@ impl<A: StreamActor> KeyedActors<A> {
     }
 
     fn encoded(&mut self, key: &str, form: Form, now: Millis) -> Result<Option<Bytes>, Halt> {
-        let Some(state) = self.table.get(key, now) else { return Ok(None) };
-        let actor = live_actor(state, key).map_err(Halt::stuck)?;
+        let Some((state, last_event)) = self.table.get(key, now) else { return Ok(None) };
+        let actor = &Live::of(state, key, last_event).map_err(Halt::stuck)?.actor;
         let mut bytes = Vec::new();
         let written = catch_panic(|| match form {
             Form::State => encode(actor, &mut bytes),
@@ -202,7 +228,8 @@ impl<A: StreamActor> Stage for KeyedActors<A> {
         _: &'a mut Scope,
     ) -> Work<'a, Vec<(u8, Bytes)>> {
         self.table.sweep(now);
-        Box::pin(ready(self.table.save(whole, encode).map_err(|error| error.halt(A::KIND))))
+        self.log.clear();
+        Box::pin(ready(self.table.save(whole, Live::save).map_err(|error| error.halt(A::KIND))))
     }
 
     fn read<'a>(

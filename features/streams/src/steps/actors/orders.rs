@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use super::KeyedActors;
 use super::call::Call;
-use super::state::{decode, stored};
+use super::state::{Live, decode, stored};
 use crate::actor::{Order, StreamActor, StreamContext};
 use crate::error::catch_panic;
 use crate::limits::TIMERS_AFTER_END_MAX;
-use crate::steps::table::{Hiding, Occasion, State};
+use crate::steps::table::{Hiding, Occasion, State, Touched};
 use crate::steps::{Doubt, Scope};
 use crate::time::Millis;
-use crate::windows::{Findings, open_ends};
+use crate::windows::{Findings, Survey, survey};
 
 impl<A: StreamActor> KeyedActors<A> {
     pub(super) fn obey(
@@ -67,7 +67,7 @@ impl<A: StreamActor> KeyedActors<A> {
     /// A handler that cancels its previous timer does not expect an earlier event. That timer stays if it is
     /// at the end of an open window, or would be moved to before one (AT-3).
     fn spare_timers_of_windows(&mut self) {
-        let ends = self.open_ends();
+        let ends = self.survey().open_ends;
         let latest = self.ctx.orders.iter().filter_map(Order::timer).max().unwrap_or(Millis::MAX);
         let is_needed = |time| ends.iter().any(|&end| end == time || (latest < end && end < time));
         self.ctx
@@ -78,7 +78,7 @@ impl<A: StreamActor> KeyedActors<A> {
     /// Drops the timers of these windows, since a `wake` may count on finding one. A key that was hidden stays
     /// so if no `wake` is left that could forget it again (AT-4).
     fn leave_final_windows_alone(&mut self, final_ends: &[Millis], hiding: Option<Hiding>) {
-        let (open_ends, orders) = (self.open_ends(), &mut self.ctx.orders);
+        let (open_ends, orders) = (self.survey().open_ends, &mut self.ctx.orders);
         let is_of_use =
             |time| !final_ends.contains(&time) || open_ends.iter().any(|&end| end <= time);
         orders.retain(|order| order.timer().is_none_or(is_of_use));
@@ -91,13 +91,13 @@ impl<A: StreamActor> KeyedActors<A> {
         }
     }
 
-    /// Returns the ends of the open windows of the current key.
-    fn open_ends(&mut self) -> Vec<Millis> {
-        let (State::Live(actor), _) = self.table.touch(&self.ctx.key, Occasion::Timer) else {
-            return Vec::new();
+    /// Returns what the windows of the current key hold.
+    fn survey(&mut self) -> Survey {
+        let State::Live(live) = self.table.touch(&self.ctx.key, Occasion::Timer).state else {
+            return Survey::default();
         };
         // The next checkpoint reports a state that cannot be stored.
-        open_ends(|| _ = stored(actor))
+        survey(|| _ = stored(&live.actor))
     }
 
     fn has_timers(&self) -> bool {
@@ -106,14 +106,24 @@ impl<A: StreamActor> KeyedActors<A> {
             || !self.table.timers_of(key).is_empty()
     }
 
-    fn forget(&mut self, findings: &Findings) {
-        let key = &self.ctx.key;
+    /// Deletes the current key. If it has had windows, it stays hidden, so that none is begun again and sent in
+    /// part. It keeps its state for late events only if it has just closed a window.
+    pub(super) fn forget(&mut self, findings: &Findings) {
+        let Survey { last_end, open_tumbling, .. } = self.survey();
+        let (key, time) = (&self.ctx.key, self.ctx.time);
         let all = (key.clone(), Millis::MIN)..=(key.clone(), Millis::MAX);
         self.overdue.extract_if(all, |_, _| true).for_each(drop);
-        match findings.closed {
-            Some(_) => self.table.hide(key, self.ctx.time, findings.gap),
-            None => self.table.apply(key, Order::Forget),
+        open_tumbling.into_iter().for_each(|window| self.table.cut_windows(key, window));
+        if findings.closed.is_some() {
+            return self.table.hide(key, time, findings.gap);
         }
+        let Touched { state, lost_until, .. } = self.table.touch(key, Occasion::Timer);
+        let Some(lost_until) = last_end.map(|end| end.min(time)).max(lost_until) else {
+            return self.table.apply(key, Order::Forget);
+        };
+        *state = State::Live(Live::new());
+        self.table.lose_windows(key, lost_until);
+        self.table.hide(key, lost_until, 0);
     }
 
     /// Tries the timers of the current key on a copy of its state, to see whether they come to an end (AT-2).
@@ -121,10 +131,10 @@ impl<A: StreamActor> KeyedActors<A> {
         let Self { table, ctx, endings, .. } = self;
         *endings.entry(ctx.key.clone()).or_insert_with(|| {
             let timers = table.timers_of(&ctx.key);
-            let (State::Live(actor), _) = table.touch(&ctx.key, Occasion::Timer) else {
+            let State::Live(live) = table.touch(&ctx.key, Occasion::Timer).state else {
                 return false;
             };
-            let copy = stored(actor).and_then(|bytes| decode(&bytes, &ctx.key));
+            let copy = stored(&live.actor).and_then(|bytes| decode(&bytes, &ctx.key));
             let ends = copy.and_then(|actor| catch_panic(|| rehearse::<A>(actor, timers, ctx)));
             // What the windows of the copy have found is of no interest.
             Findings::take();

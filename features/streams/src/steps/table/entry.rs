@@ -32,6 +32,8 @@ pub(super) struct Past {
     /// The time as of which it was last hidden. While it is hidden, this is later by the gap of its sessions,
     /// since a late event could move their ends that far.
     pub(super) hidden_at: Millis,
+    /// The latest start and end of the `Tumbling` windows that were open when it was forgotten.
+    pub(super) cut: Option<(Millis, Millis)>,
 }
 
 /// What it takes to hide a key again just as it was.
@@ -74,7 +76,9 @@ impl<S> Entry<S> {
     }
 
     pub(super) fn past(&mut self) -> &mut Past {
-        self.past.get_or_insert_with(|| Box::new(Past { lost_until: NEVER, hidden_at: NEVER }))
+        self.past.get_or_insert_with(|| {
+            Box::new(Past { lost_until: NEVER, hidden_at: NEVER, cut: None })
+        })
     }
 
     #[inline]
@@ -88,7 +92,10 @@ impl<S> Entry<S> {
         if !self.is_hidden() {
             return Some(self.last_event.saturating_add(lifetimes.without_timers?));
         }
-        let hidden_at = self.past.as_ref().map_or(NEVER, |past| past.hidden_at);
+        let hidden_at = self
+            .past
+            .as_ref()
+            .map_or(NEVER, |past| past.hidden_at.max(past.cut.map_or(NEVER, |(_, end)| end)));
         Some(self.last_event.max(hidden_at).saturating_add(lifetimes.hidden))
     }
 

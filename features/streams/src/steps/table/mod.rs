@@ -5,9 +5,8 @@
 //! - **MZ-1** A checkpoint stores every key that has changed since the last one, and all keys of some
 //!   shards. A deleted key is stored with an empty state, which removes it when it is restored.
 //! - **MZ-2** Timers fire in the order of their times, and each fires once.
-//! - **MZ-3** A key that is forgotten when it closes a window stays *hidden* for as long as a late event
-//!   could count in that window. Only an event from before that time finds its state, as it would have if it
-//!   had not been late.
+//! - **MZ-3** A key with windows that is forgotten stays *hidden* for as long as a late event could count in
+//!   them. Only an event from before that time finds its state, as it would have if it had not been late.
 
 mod entry;
 mod stored;
@@ -47,6 +46,16 @@ struct Shard<S> {
     changed: Vec<Key>,
 }
 
+/// What a handler finds of its key.
+pub(crate) struct Touched<'a, S> {
+    pub(crate) state: &'a mut State<S>,
+    /// When the last event before this one was handled.
+    pub(crate) previous_event: Millis,
+    /// See [`Setting`](crate::windows::Setting) for these two.
+    pub(crate) lost_until: Option<Millis>,
+    pub(crate) cut_at: Option<Millis>,
+}
+
 /// Why a handler runs.
 #[derive(Clone, Copy)]
 pub(crate) enum Occasion {
@@ -83,19 +92,15 @@ impl<S> StateTable<S> {
         }
     }
 
-    /// Returns the state of a key for a handler and the time up to which its windows are lost, and notes the key
-    /// for the next checkpoint.
+    /// Returns the state of a key for a handler, and notes the key for the next checkpoint.
     #[inline]
-    pub(crate) fn touch(
-        &mut self,
-        key: &str,
-        occasion: Occasion,
-    ) -> (&mut State<S>, Option<Millis>) {
+    pub(crate) fn touch(&mut self, key: &str, occasion: Occasion) -> Touched<'_, S> {
         let Shard { entries, changed } = &mut self.shards[usize::from(shard_of(key))];
         let entry = match entries.entry_ref(key.as_bytes()) {
             EntryRef::Occupied(entry) => entry.into_mut(),
             EntryRef::Vacant(place) => place.insert_with_key(key.as_bytes().into(), Entry::new()),
         };
+        let previous_event = entry.last_event;
         if let Occasion::Event { now, time } = occasion {
             entry.meet_event(self.lifetimes, now, time);
             self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
@@ -103,7 +108,13 @@ impl<S> StateTable<S> {
         if !std::mem::replace(&mut entry.is_changed, true) {
             changed.push(Key::from_slice(key.as_bytes()));
         }
-        (&mut entry.state, entry.past.as_ref().map(|past| past.lost_until))
+        let past = entry.past.as_deref();
+        Touched {
+            state: &mut entry.state,
+            previous_event,
+            lost_until: past.map(|past| past.lost_until),
+            cut_at: past.and_then(|past| past.cut).map(|(start, _)| start),
+        }
     }
 
     /// Carries out an order of the handler of a [touched](Self::touch) key.
@@ -169,6 +180,14 @@ impl<S> StateTable<S> {
         }
     }
 
+    /// Notes the latest start and end of the open `Tumbling` windows of a key that is being forgotten.
+    pub(crate) fn cut_windows(&mut self, key: &str, (start, end): (Millis, Millis)) {
+        if let Some(past) = self.entry(key).map(Entry::past) {
+            let (earlier_start, earlier_end) = past.cut.unwrap_or((start, end));
+            past.cut = Some((start.max(earlier_start), end.max(earlier_end)));
+        }
+    }
+
     pub(crate) fn timers_of(&self, key: &str) -> BTreeSet<Millis> {
         let entry = self.shards[usize::from(shard_of(key))].entries.get(key.as_bytes());
         entry.map(|entry| entry.timers.clone()).unwrap_or_default()
@@ -187,10 +206,21 @@ impl<S> StateTable<S> {
         Some((time, key))
     }
 
-    /// Returns the state of a key, for reading or decoding only.
-    pub(crate) fn get(&mut self, key: &str, now: Millis) -> Option<&mut State<S>> {
+    /// Returns the state of a key for reading or decoding only, and the time of its last event.
+    pub(crate) fn get(&mut self, key: &str, now: Millis) -> Option<(&mut State<S>, Millis)> {
         let entry = self.shards[usize::from(shard_of(key))].entries.get_mut(key.as_bytes())?;
-        (!entry.is_hidden() && !entry.has_expired(self.lifetimes, now)).then_some(&mut entry.state)
+        (!entry.is_hidden() && !entry.has_expired(self.lifetimes, now))
+            .then_some((&mut entry.state, entry.last_event))
+    }
+
+    /// Visits the decoded states that have changed since the checkpoint, in the same order until the next change.
+    pub(crate) fn for_each_changed(&mut self, mut visit: impl FnMut(&mut S)) {
+        let entries = self.shards.iter_mut().filter(|shard| !shard.changed.is_empty());
+        for entry in entries.flat_map(|shard| shard.entries.values_mut()) {
+            if let (true, State::Live(state)) = (entry.is_changed, &mut entry.state) {
+                visit(state);
+            }
+        }
     }
 
     /// Removes the expired keys if it is time for that, and returns whether it was. Checkpoints need not note
@@ -213,6 +243,11 @@ impl<S> StateTable<S> {
             entries.shrink_to(2 * entries.len());
         }
         true
+    }
+
+    /// Returns the size of the keys at the last checkpoint.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(crate) fn holdings(&self) -> Holdings {

@@ -15,9 +15,11 @@ const OVERHEAD_BYTES: usize = 100;
 
 /// Among the stored timers, this comes before the two times of a [`Past`].
 const PAST: Millis = HIDDEN + 1;
+/// This follows them, and comes before the two times of [`Past::cut`].
+const CUT: Millis = HIDDEN + 2;
 
 /// Appends a state to a buffer.
-pub(crate) type Encode<S> = fn(&S, &mut Vec<u8>) -> Result<(), String>;
+pub(crate) type Encode<S> = fn(&mut S, &mut Vec<u8>) -> Result<(), String>;
 
 /// Why the keys cannot be written to a checkpoint.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +76,11 @@ impl<S> StateTable<S> {
         if let [PAST, lost_until, hidden_at, rest @ ..] = timers
             && let Some(entry) = self.entry(key)
         {
-            *entry.past() = Past { lost_until: *lost_until, hidden_at: *hidden_at };
+            *entry.past() = Past { lost_until: *lost_until, hidden_at: *hidden_at, cut: None };
+            timers = rest;
+        }
+        if let [CUT, start, end, rest @ ..] = timers {
+            self.cut_windows(key, (*start, *end));
             timers = rest;
         }
         timers.iter().for_each(|time| self.apply(key, Order::WakeAt(*time)));
@@ -130,7 +136,7 @@ impl SectionWriter {
         encode: Encode<S>,
     ) -> Result<(), SaveError> {
         let key = str::from_utf8(key)?;
-        let state: &[u8] = match &entry.state {
+        let state: &[u8] = match &mut entry.state {
             State::New => &[],
             State::Stored(bytes) => bytes,
             State::Live(state) => {
@@ -144,7 +150,9 @@ impl SectionWriter {
             return Err(SaveError::TooLarge { key: key.into(), bytes: state.len() });
         }
         let past = entry.past.iter().flat_map(|past| [PAST, past.lost_until, past.hidden_at]);
-        let timers = past.chain(entry.timers.iter().copied()).collect();
+        let cut = entry.past.iter().flat_map(|past| past.cut);
+        let cut = cut.flat_map(|(start, end)| [CUT, start, end]);
+        let timers = past.chain(cut).chain(entry.timers.iter().copied()).collect();
         let stored = StoredKey { key, last_event: entry.last_event, timers, state };
         self.open = postcard::to_extend(&stored, std::mem::take(&mut self.open))?;
         self.total = self.total - entry.bytes + footprint(&stored);
