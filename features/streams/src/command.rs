@@ -50,6 +50,16 @@ enum Command {
         #[arg(long)]
         quiet: bool,
     },
+    /// Moves one source to its start or to a time, and keeps the state.
+    Reset {
+        #[command(flatten)]
+        target: Target,
+        /// The name of the source, as in `kafka:payments`.
+        source: String,
+        /// The time, as in `2026-03-01T12:00:00Z` or in milliseconds since 1970. The default is its start.
+        #[arg(long, value_name = "TIME", value_parser = time)]
+        to: Option<Millis>,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -76,6 +86,10 @@ pub fn streams(args: &StreamsArgs) -> Result<String, Box<dyn Error>> {
             request(target, "reads its sources again", async |stream| {
                 stream.rewind(*to, output).await
             })
+        }
+        Some(Command::Reset { target, source, to }) => {
+            let effect = format!("has moved {source}");
+            request(target, &effect, async |stream| stream.reset(source, *to).await)
         }
     }
 }

@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use futures::future::BoxFuture;
 use mobula_actors::{Fault, describe_panic};
+use mobula_connectors::why_replaced;
 use mobula_durable::log::LogError;
 use serde::{Deserialize, Serialize};
 
@@ -96,6 +97,10 @@ pub(crate) enum Repair {
         kind: String,
         key: String,
     },
+    /// Goes on without the source in a slot, and keeps its position.
+    ParkSource(u16),
+    /// Reads a source from its start, because its position is no longer valid.
+    ResetSource(String),
 }
 
 pub(crate) type Work<'a, T> = BoxFuture<'a, Result<T, Halt>>;
@@ -113,8 +118,17 @@ impl Halt {
 
     /// Turns the fault of a connector into a halt that names it.
     pub(crate) fn of(connector: &str, fault: &Fault) -> Self {
+        if let Some(cause) = why_replaced(fault) {
+            return Self::replaced(connector, &cause);
+        }
         let reason = format!("{connector}: {fault}");
         if fault.is_permanent() { Self::stuck(reason) } else { Self::Transient(reason) }
+    }
+
+    /// Returns the halt for a source in which the stored position is no longer valid.
+    pub(crate) fn replaced(source: &str, cause: &str) -> Self {
+        let repair = Some(Repair::ResetSource(source.to_owned()));
+        Self::Stuck { reason: format!("{source}: {cause}"), repair }
     }
 
     pub(crate) fn damaged(why: impl std::fmt::Display) -> Self {

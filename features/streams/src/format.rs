@@ -36,6 +36,8 @@ pub(crate) struct History {
     /// Tells the stream from an earlier one of the same name.
     #[serde(default)]
     pub(crate) created_at: Millis,
+    /// The name of the source in each *slot*, which is what [`PartitionId::source`] counts. It is empty if that
+    /// source was reset, and so has moved to a new slot.
     pub(crate) sources: Vec<String>,
     /// The number of sources up to the last one that has had records. The others may still be replaced.
     pub(crate) sources_read: usize,
@@ -67,6 +69,20 @@ pub(crate) struct History {
     /// What each kind lacks beyond that.
     #[serde(default)]
     pub(crate) gaps: BTreeMap<String, Gap>,
+    /// The sources that a deploy has once removed, by their slots.
+    #[serde(default)]
+    pub(crate) parked: BTreeMap<u16, Parked>,
+    /// What has told each source from others of its name.
+    #[serde(default)]
+    pub(crate) identities: BTreeMap<String, String>,
+}
+
+/// Where a source continues if it comes back into the definition.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Parked {
+    pub(crate) positions: Vec<(u16, Position)>,
+    /// Whether it is still missing, which an operator has accepted.
+    pub(crate) is_absent: bool,
 }
 
 /// What the state of a stage lacks, so that it sends no part of a window as the whole.
@@ -257,6 +273,14 @@ impl Default for Checkpoint {
 impl Section {
     /// The size from which a further section is begun.
     pub(crate) const BYTES: usize = 256 << 10;
+
+    /// Returns the partition to which it belongs, unless it has keys.
+    pub(crate) fn partition(&self) -> Option<PartitionId> {
+        match self {
+            Self::Keys { .. } => None,
+            Self::Partition(id, _) | Self::Held(id, _) | Self::HeldLate(id, _) => Some(*id),
+        }
+    }
 
     /// Returns about how large it is.
     pub(crate) fn bytes(&self) -> usize {

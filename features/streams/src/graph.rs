@@ -175,16 +175,8 @@ impl Graph {
         self.sources.iter().map(|source| source.input.name()).collect()
     }
 
-    /// Names the first of the earlier sources that has lost its place, with the remedy.
-    pub(crate) fn displaced_source(&self, earlier: &[String]) -> Option<String> {
-        let names = self.source_names();
-        let (_, name) =
-            earlier.iter().enumerate().find(|(at, name)| names.get(*at) != Some(*name))?;
-        let mistake = match names.contains(name) {
-            true => "has another place among its sources now: merge new sources after the old ones",
-            false => "is no longer among its sources: keep that source",
-        };
-        Some(format!("{name}, which {mistake}, or give the stream a new name"))
+    pub(crate) fn source(&self, name: &str) -> Option<&SourceSpec> {
+        self.sources.iter().find(|source| source.input.name() == name)
     }
 
     pub(crate) fn kinds(&self) -> Vec<String> {

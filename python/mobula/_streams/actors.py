@@ -163,11 +163,19 @@ def keep_of(cls: type) -> int | None:
     return keep_ms
 
 
-def declared_fields(cls: type) -> dict[str, Any]:
+def declared_fields(cls: type, key: object) -> dict[str, Any]:
     """What `mobula check` compares with the class that is running."""
     hints, past = hints_of(cls), past_of(cls)
     types = {name: name_of(hints[name]) for name in field_names(cls)}
-    return {"types": types, "renamed": dict(past.renamed), "retired": sorted(past.retired)}
+    new = cls()
+    defaults = {name: getattr(new, name) for name in types}
+    return {
+        "types": types,
+        "renamed": dict(past.renamed),
+        "retired": sorted(past.retired),
+        "key": None if callable(key) else repr(key),
+        "windows": {name: it._span for name, it in defaults.items() if isinstance(it, WINDOWS)},
+    }
 
 
 def field_names(cls: type) -> set[str]:

@@ -45,7 +45,7 @@ class Stream:
         stage = {"class": Part(Stage, cls), "kind": kind_of(cls), "keep": keep_of(cls)}
         is_fields = isinstance(key, tuple) and key and all(isinstance(it, str) for it in key)
         getter = key if is_fields else getter_part(cast(Getter, key), "by")
-        return self._add(by={"key": getter, "fields": declared_fields(cls), **stage})
+        return self._add(by={"key": getter, "fields": declared_fields(cls, key), **stage})
 
     def map(self, function: Callable[[Any], Any]) -> Stream:
         """Replaces each event, and keeps its time."""

@@ -139,6 +139,14 @@ class StreamHandle:
         """
         ask({"rewind": [self.name, encode_event(to), "Quiet" if quiet else "Repeat"]})
 
+    def reset(self, source: str, to: float | str | datetime | None = None) -> None:
+        """Moves one source to a time of its broker, or by default to its start, and keeps the state.
+
+        `source` is a name as the status has it, such as `"kafka:payments"`. Records that it reads again are
+        handled again, as late events. Raises `StreamError` for an unknown source, or for a time in a file.
+        """
+        ask({"reset": [self.name, source, None if to is None else encode_event(to)]})
+
     def stop(self) -> None:
         """Takes a checkpoint, and ends a stream that `start` has returned. So does its `with` block."""
         if self._running is None:

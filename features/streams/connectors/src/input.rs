@@ -12,6 +12,21 @@ use crate::{Outcome, unknown_option};
 /// The place after a record, in a notation of the connector's own. Journals store it.
 pub type Position = String;
 
+/// A fault keeps only its text, so this marks those from [`replaced`].
+const REPLACED: &str = "it is not what was read before: ";
+
+/// Returns the fault of a source in which no stored position is valid any more. An operator may then let the
+/// stream read it from its start.
+pub fn replaced(cause: &str) -> Fault {
+    Fault::permanent(format!("{REPLACED}{cause}"))
+}
+
+/// Returns the cause, if a fault is from [`replaced`].
+#[must_use]
+pub fn why_replaced(fault: &Fault) -> Option<String> {
+    fault.to_string().split_once(REPLACED).map(|(_, cause)| cause.to_owned())
+}
+
 /// The description of a source. Creating one does no I/O.
 pub trait Input: Send + Sync + 'static {
     /// Identifies the source in journals and messages, as in `kafka:payments`. It has no address of a
@@ -38,6 +53,17 @@ pub trait Input: Send + Sync + 'static {
         Box::pin(async { Ok(1) })
     }
 
+    /// Returns what tells the source from an earlier one of the same name, if its server says that. This must
+    /// not block its thread.
+    fn identity(&self) -> Outcome<'_, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Whether its options say that a stream goes on by itself if records are lost or the source is replaced.
+    fn tolerates_loss(&self) -> bool {
+        false
+    }
+
     /// Returns the positions after which a stream begins that has never read this source. A partition without
     /// one is read from its start. The stream stores the answer. This must not block its thread.
     fn first_positions<'a>(&'a self, _stream: &'a str) -> Outcome<'a, Vec<(u32, Position)>> {
@@ -49,7 +75,7 @@ pub trait Input: Send + Sync + 'static {
     fn positions_at(&self, _time: i64) -> Outcome<'_, Vec<(u32, Position)>> {
         Box::pin(async {
             Err(Fault::permanent(
-                "it cannot be read from a time on: to begin afresh, give the stream a new name",
+                "it cannot be read from a time on: `mobula streams reset` without a time reads it from its start",
             ))
         })
     }

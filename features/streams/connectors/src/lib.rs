@@ -25,7 +25,7 @@ mod tables;
 mod time;
 
 pub use files::{FileOutput, LinesInput};
-pub use input::{Fetched, Input, Locator, Position, Reader, Record, Rest};
+pub use input::{Fetched, Input, Locator, Position, Reader, Record, Rest, replaced, why_replaced};
 #[cfg(feature = "nats")]
 pub use jetstream::JetStreamInput;
 #[cfg(feature = "kafka")]
@@ -72,7 +72,5 @@ fn flag(option: &str, value: &str) -> Result<bool, String> {
 
 /// Returns the fault for a stored position that does not fit the files of a source.
 fn foreign_position() -> mobula_actors::Fault {
-    mobula_actors::Fault::permanent(
-        "it was another kind of source when the stream began: undo that, or give the stream a new name",
-    )
+    replaced("it was another kind of source when the stream began")
 }

@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut, Bytes};
 use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 
-use crate::{FETCH_BYTES, Fetched, Locator, Outcome, Reader, Record, Rest, foreign_position};
+use crate::{FETCH_BYTES, Fetched, Locator, Outcome, Reader, Record, Rest, foreign_position, replaced};
 
 /// Merging holds one block of each run.
 const BLOCK_BYTES: usize = 64 << 10;
@@ -102,8 +102,8 @@ impl Sorter {
         if let Some(position) = position {
             let stored: Place = serde_json::from_str(position).map_err(|_| foreign_position())?;
             if (stored.records, stored.checksum) != (self.place.records, self.place.checksum) {
-                return Err(Fault::permanent(format!(
-                    "its records or their times have changed since the stream began ({} then, {} now): restore them, or give the stream a new name",
+                return Err(replaced(&format!(
+                    "its records or their times have changed since the stream began ({} then, {} now): restore them, or use `lookup` for a table that changes",
                     stored.records, self.place.records
                 )));
             }

@@ -54,6 +54,8 @@ pub(super) struct Attempt<'a> {
     /// The number of the last round that an earlier attempt has recorded.
     last_recorded: u64,
     last_begin: Instant,
+    /// Whether a position has moved without any record since the last checkpoint began.
+    has_moved: bool,
     /// The last round that was delivered, and when that was or no round was open.
     progress: (u64, Instant),
     /// What each child that cannot go on is waiting for, and the event whose skipping would help.
@@ -66,10 +68,10 @@ impl<'a> Attempt<'a> {
     pub(super) fn new(sites: Sites, store: &'a mut Store) -> Self {
         let Post { graph, plan, .. } = &*sites.post;
         let history = &store.history;
-        let partitions = plan.readers.iter().flat_map(|reader| &reader.partitions).map(|id| {
-            let source = &graph.sources[usize::from(id.source)];
-            let name =
-                source.partition_name(id.number.into(), sites.partitions[usize::from(id.source)]);
+        let ids = plan.readers.iter().flat_map(|it| it.partitions.iter().map(|id| (it.source, id)));
+        let partitions = ids.map(|(number, id)| {
+            let source = &graph.sources[number];
+            let name = source.partition_name(id.number.into(), sites.partitions[number]);
             let timing = source.timing.clone();
             let may_pause =
                 timing.is_timed && timing.idle_after.is_none() && source.input.comes_in_batches();
@@ -93,6 +95,7 @@ impl<'a> Attempt<'a> {
             recorded: Some(history.rounds.clone().into()),
             last_recorded: last.number,
             last_begin: Instant::now(),
+            has_moved: false,
             problems: BTreeMap::new(),
             slow_events: BTreeMap::new(),
             progress: (0, Instant::now()),
@@ -198,7 +201,8 @@ impl<'a> Attempt<'a> {
         // The last round takes a checkpoint, and has to know of all timers that the others have set.
         let is_last = has_ended && is_quiet && may_save && !self.rounds.begun.is_last;
         let is_time_to_save = self.is_closing || self.checkpoints.is_due(Instant::now());
-        let saves = is_last || (may_save && is_time_to_save && !self.is_saved());
+        let has_news = !self.is_saved() || (self.has_moved && !self.is_closing);
+        let saves = is_last || (may_save && is_time_to_save && has_news);
         if chunks.is_empty() && !saves && (self.is_closing || !self.has_due_work()) {
             return None;
         }
@@ -219,6 +223,7 @@ impl<'a> Attempt<'a> {
     fn begin(&mut self, round: &Round) {
         if round.tick.checkpoint.is_some() {
             self.checkpoints.begin();
+            self.has_moved = false;
         }
         self.rounds.begin(round);
         self.sites.begin(round, self.rounds.computed.number);

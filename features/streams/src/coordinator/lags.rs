@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::batch::PartitionId;
-use crate::graph::Graph;
+use crate::graph::{Graph, SourceSpec};
 use crate::limits::PARTITIONS_MAX;
 use crate::status::{PartitionStatus, StreamStatus};
 
@@ -28,15 +28,16 @@ impl Lags {
     pub(super) fn start(
         graph: Arc<Graph>,
         checkpoint: u64,
+        slots: Vec<u16>,
         positions: HashMap<PartitionId, Position>,
     ) -> Self {
         let (by_name, mut task) = (Arc::<Mutex<BTreeMap<_, _>>>::default(), JoinSet::new());
         let known = by_name.clone();
         task.spawn(async move {
             loop {
-                for source in 0..graph.sources.len() {
+                for (source, slot) in graph.sources.iter().zip(&slots) {
                     // A source that cannot be reached keeps its last figures.
-                    let lags = lags_of(&graph, source, &positions).await;
+                    let lags = lags_of(source, *slot, &positions).await;
                     known.lock().extend(lags.unwrap_or_default());
                 }
                 sleep(INTERVAL).await;
@@ -69,16 +70,15 @@ impl Lags {
 }
 
 async fn lags_of(
-    graph: &Graph,
-    source: usize,
+    spec: &SourceSpec,
+    slot: u16,
     positions: &HashMap<PartitionId, Position>,
 ) -> Option<Vec<(String, u64)>> {
-    let spec = &graph.sources[source];
     if spec.input.ends() {
         return None;
     }
     let count = spec.input.partitions().await.ok()?.min(PARTITIONS_MAX);
-    let position = |number| positions.get(&PartitionId { source: source as u16, number }).cloned();
+    let position = |number| positions.get(&PartitionId { source: slot, number }).cloned();
     let from: Vec<_> = (0..count).map(|number| (number, position(number as u16))).collect();
     let lags = spec.input.lags(&from).await.ok()?;
     Some(lags.into_iter().map(|(number, lag)| (spec.partition_name(number, count), lag)).collect())

@@ -12,7 +12,7 @@ use super::store::Store;
 use crate::batch::PartitionId;
 use crate::error::Halt;
 use crate::format::{History, Progress, Repairs, Round, Section};
-use crate::graph::Graph;
+use crate::graph::{Graph, SourceSpec};
 use crate::limits::{PARTITIONS_MAX, REQUEST_TIMEOUT, WORKERS_MAX};
 use crate::protocol::{Request, StreamsMsg};
 use crate::site::letters::{Letter, Notice, Plan, ReaderMsg, ReaderPlan, WorkerMsg, WriterMsg};
@@ -45,8 +45,8 @@ impl Sites {
         store: &Store,
     ) -> Result<Self, Halt> {
         let mut partitions = Vec::new();
-        for source in 0..graph.sources.len() {
-            let is_read = !is_replaced(graph, source, &store.history);
+        for (source, slot) in store.slots(graph).into_iter().enumerate() {
+            let is_read = !is_behind(&graph.sources[source], slot, &store.history);
             partitions.push(if is_read { count_partitions(graph, source).await? } else { 0 });
         }
         let sites = Self::load(name, graph, hosts, partitions, store).await?;
@@ -78,7 +78,7 @@ impl Sites {
         partitions: Vec<u32>,
         store: &Store,
     ) -> Result<Self, Halt> {
-        let plan = plan(name, graph, &hosts.cores, &partitions, &store.history);
+        let plan = plan(name, graph, &hosts.cores, &partitions, store);
         let (coordinator, notices) = unbounded_channel();
         let post = Post::new(hosts.node, graph.clone(), plan, 0, Some(coordinator));
         let mut sites = Self { post, notices, partitions, actors: Vec::new() };
@@ -192,13 +192,12 @@ impl Sites {
 
     /// Returns `None` for a source that is no longer read.
     fn reader_of(&self, partition: PartitionId) -> Result<Option<usize>, Halt> {
-        let source = usize::from(partition.source);
-        match (self.post.plan.reader_of(partition), self.partitions.get(source)) {
-            (None, Some(1..)) => Err(Halt::stuck(format!(
-                "{} has lost its partition {}, so it is not the source that was read: give the stream a new name",
-                self.post.graph.sources[source].input.name(),
-                partition.number
-            ))),
+        let Post { graph, plan, .. } = &*self.post;
+        match (plan.reader_of(partition), plan.source_of(partition)) {
+            (None, Some(source)) => Err(Halt::replaced(
+                &graph.sources[source].input.name(),
+                &format!("it has lost its partition {}, so it is not the source that was read", partition.number),
+            )),
             (reader, _) => Ok(reader),
         }
     }
@@ -223,13 +222,14 @@ async fn count_partitions(graph: &Graph, source: usize) -> Result<u32, Halt> {
 }
 
 /// Whether a source is history that the checkpoint has left behind.
-fn is_replaced(graph: &Graph, source: usize, history: &History) -> bool {
+fn is_behind(source: &SourceSpec, slot: u16, history: &History) -> bool {
     let mut chunks = history.rounds.iter().flat_map(|round| &round.chunks);
-    history.checkpoint.tick.watermark >= graph.sources[source].timing.span.end - 1
-        && !chunks.any(|chunk| usize::from(chunk.partition.source) == source)
+    history.checkpoint.tick.watermark >= source.timing.span.end - 1
+        && !chunks.any(|chunk| chunk.partition.source == slot)
 }
 
-fn plan(name: &str, graph: &Graph, cores: &[usize], partitions: &[u32], history: &History) -> Plan {
+fn plan(name: &str, graph: &Graph, cores: &[usize], partitions: &[u32], store: &Store) -> Plan {
+    let (history, slots) = (&store.history, store.slots(graph));
     // The sites take turns, beginning with the coordinator's, which so reads each source that is not divided.
     let has_turn =
         move |turn, site: usize| turn < graph.workers_per_node.unwrap_or(cores[site]).max(1);
@@ -241,7 +241,7 @@ fn plan(name: &str, graph: &Graph, cores: &[usize], partitions: &[u32], history:
         for (first, &site) in (0..count as u16).zip(&places) {
             let numbers = (first..count as u16).step_by(places.len());
             let partitions =
-                numbers.map(|number| PartitionId { source: source as u16, number }).collect();
+                numbers.map(|number| PartitionId { source: slots[source], number }).collect();
             readers.push(ReaderPlan { site, source, partitions });
         }
     }

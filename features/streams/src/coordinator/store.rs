@@ -1,19 +1,15 @@
 //! The history of a stream, in memory and in the journal.
 
-use std::collections::{BTreeMap, HashMap};
+mod sources;
 
-use mobula_connectors::Position;
 use mobula_durable::log::Log;
 
+pub(super) use self::sources::Starts;
 use super::warnings::Warnings;
-use crate::batch::PartitionId;
 use crate::error::{Halt, Repair};
 use crate::format::{Checkpoint, Gap, History, Record, Rewound, Round, SHARDS, Section, Tick};
 use crate::graph::Graph;
 use crate::time::{Millis, NEVER, now};
-
-/// The positions of the partitions of each source, by its name.
-pub(super) type Starts = BTreeMap<String, Vec<(u32, Position)>>;
 
 /// None of its commits may be cancelled.
 pub(super) struct Store {
@@ -36,7 +32,7 @@ impl Store {
     /// Reads the history for an attempt. Its commit also shows that no other node has taken over.
     pub(super) async fn begin(&mut self, name: &str, graph: &Graph) -> Result<(), Halt> {
         graph.warnings.iter().for_each(|warning| self.warnings.add(name, warning.clone()));
-        let Some(log) = &mut self.log else { return self.find_starts(name, graph).await };
+        let Some(log) = &mut self.log else { return self.meet_sources(name, graph).await };
         for record in log.records().await? {
             match record {
                 Record::History(history) => self.history = *history,
@@ -44,15 +40,16 @@ impl Store {
                 Record::Parts => {}
             }
         }
-        if self.history.last_round > 0 {
-            check_fit(&self.history, graph)?;
-            note_new_stages(&mut self.history, graph);
-        }
-        (self.history.sources, self.history.kinds) = (graph.source_names(), graph.kinds());
         // These belong to a checkpoint that was not completed.
         log.delete_parts(self.history.checkpoint.parts.end..i64::MAX);
+        if self.history.last_round > 0 {
+            self.check_sources(graph)?;
+            check_kinds(&self.history, graph)?;
+            note_new_stages(&mut self.history, graph);
+        }
+        self.history.kinds = graph.kinds();
         self.history.former_until.get_or_insert(self.history.last_round);
-        self.find_starts(name, graph).await?;
+        self.meet_sources(name, graph).await?;
         self.save().await
     }
 
@@ -63,33 +60,6 @@ impl Store {
             Gap { missed_until: own.missed_until.max(self.history.missed_until) }
         };
         graph.kinds().iter().map(gap_of).collect()
-    }
-
-    /// Returns the positions after which partitions are read that no checkpoint has.
-    pub(super) fn starts(&self, graph: &Graph) -> Vec<(PartitionId, Position)> {
-        let mut starts = Vec::new();
-        for (source, name) in (0..).zip(graph.source_names()) {
-            for (number, position) in self.history.starts.get(&name).into_iter().flatten() {
-                starts.push((PartitionId { source, number: *number as u16 }, position.clone()));
-            }
-        }
-        starts
-    }
-
-    /// Returns the positions up to which the checkpoint covers the partitions.
-    pub(super) async fn positions(
-        &self,
-        graph: &Graph,
-    ) -> Result<HashMap<PartitionId, Position>, Halt> {
-        let mut positions = HashMap::from_iter(self.starts(graph));
-        for part in self.history.checkpoint.parts.clone() {
-            for section in self.sections(part).await? {
-                if let Section::Partition(id, progress) = section {
-                    positions.extend(progress.position.map(|position| (id, position)));
-                }
-            }
-        }
-        Ok(positions)
     }
 
     /// Returns the sections of a part that still count.
@@ -154,6 +124,8 @@ impl Store {
                 history.checked.keys.push((kind.clone(), key.clone()));
                 history.checked.until = history.last_round;
             }
+            Repair::ParkSource(slot) => self.park_source(*slot).await?,
+            Repair::ResetSource(name) => return self.reset_source(name, Vec::new()).await,
         }
         self.save().await
     }
@@ -178,25 +150,13 @@ impl Store {
         };
         self.history.rounds.clear();
         self.history.gaps.clear();
+        self.history.identities.clear();
+        self.history.parked.retain(|_, parked| parked.is_absent);
         (self.history.starts, self.history.missed_until) = (starts, missed_until);
         if let Some(log) = &mut self.log {
             log.delete_parts(0..end);
         }
         self.save().await
-    }
-
-    /// Asks each source that has never been read where to begin. The first answer stays.
-    async fn find_starts(&mut self, name: &str, graph: &Graph) -> Result<(), Halt> {
-        for input in graph.sources.iter().skip(self.history.sources_read).map(|it| &it.input) {
-            if !self.history.starts.contains_key(&input.name()) {
-                let positions = input.first_positions(name).await;
-                let positions = positions.map_err(|fault| Halt::of(&input.name(), &fault))?;
-                self.history
-                    .starts
-                    .extend((!positions.is_empty()).then(|| (input.name(), positions)));
-            }
-        }
-        Ok(())
     }
 
     async fn save(&mut self) -> Result<(), Halt> {
@@ -220,16 +180,8 @@ fn add_round(history: &mut History, round: Round) {
     history.rounds.push(round);
 }
 
-/// Refuses a definition that would misread the stored positions. The keys of effects also depend on the places of
-/// the sources, so not even a rewind frees those.
-pub(super) fn check_sources(history: &History, graph: &Graph) -> Result<(), String> {
-    let read = history.sources.get(..history.sources_read).unwrap_or(&history.sources);
-    graph.displaced_source(read).map_or(Ok(()), |source| Err(format!("it has read {source}")))
-}
-
-/// Refuses such a definition, and one that would lose state.
-fn check_fit(history: &History, graph: &Graph) -> Result<(), Halt> {
-    check_sources(history, graph).map_err(Halt::stuck)?;
+/// Refuses a definition that would lose state.
+fn check_kinds(history: &History, graph: &Graph) -> Result<(), Halt> {
     match history.kinds.iter().find(|kind| graph.stage_of(kind).is_none()) {
         Some(kind) => Err(Halt::Stuck {
             reason: format!("it has state of the kind {kind}, but no such stage any more"),

@@ -133,6 +133,13 @@ impl Term {
             crashes += u32::from(matches!(halt, Halt::Crashed { .. }));
             let outcome = match halt {
                 Halt::Fenced => break,
+                Halt::Stuck { reason, repair: Some(Repair::ResetSource(source)) }
+                    if self.shared.graph.source(&source).is_some_and(|it| it.input.tolerates_loss()) =>
+                {
+                    let warning = format!("{reason}, and the stream reads it from its start");
+                    store.warnings.add(&self.shared.name, warning);
+                    store.reset_source(&source, Vec::new()).await
+                }
                 Halt::Stuck { reason, repair } => {
                     self.wait_for_repair(&reason, repair, &mut store).await
                 }
@@ -239,7 +246,7 @@ impl Term {
             }
             match self.order {
                 Some(Order::Repair(..)) => return Ok(()),
-                Some(Order::Rewind { .. }) => attempt.is_closing = true,
+                Some(Order::Rewind { .. } | Order::Reset { .. }) => attempt.is_closing = true,
                 None => {}
             }
         }
@@ -289,7 +296,7 @@ impl Term {
         let (graph, checkpoint) = (&self.shared.graph, store.history.checkpoint.tick.number);
         if self.lags.as_ref().is_none_or(|lags| lags.checkpoint != checkpoint) {
             self.lags = Some(match store.positions(graph).await {
-                Ok(positions) => Lags::start(graph.clone(), checkpoint, positions),
+                Ok(positions) => Lags::start(graph.clone(), checkpoint, store.slots(graph), positions),
                 // Asking for the same checkpoint again would not help. The next attempt reports the cause.
                 Err(_) => Lags::unknown(checkpoint),
             });

@@ -41,6 +41,7 @@ pub(crate) enum Question {
     Read { kind: String, key: String, form: Form, reply: Answer<Found> },
     Repair(Action, Answer<()>),
     Rewind { time: Millis, output: Rewind, reply: Answer<()> },
+    Reset { source: String, time: Option<Millis>, reply: Answer<()> },
 }
 
 /// The coordinator answers, and any other node drops the reply.

@@ -41,6 +41,8 @@ enum Request {
     Repair(String, Action),
     /// The time is JSON.
     Rewind(String, String, Rewind),
+    /// It has the stream, the source, and perhaps a time in JSON.
+    Reset(String, String, Option<String>),
 }
 
 #[derive(Deserialize)]
@@ -93,6 +95,12 @@ pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String
                 Ok(time) => find(&request, &name).rewind(time, output).await.map(|()| Value::Null),
                 Err(why) => Err(StreamError::Invalid(why)),
             },
+            Request::Reset(name, source, time) => {
+                match time.map(|time| fields::time(&time, 1_000_000)).transpose() {
+                    Ok(time) => find(&request, &name).reset(&source, time).await.map(|()| Value::Null),
+                    Err(why) => Err(StreamError::Invalid(why)),
+                }
+            }
         };
         Ok(serde_json::to_string::<Result<Value, StreamError>>(&answer)?)
     })

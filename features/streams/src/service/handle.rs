@@ -129,8 +129,8 @@ impl StreamRef {
         self.repair(Action::Skip).await
     }
 
-    /// Accepts the consequence that the status of a stuck stream names: repeated output, or the loss of
-    /// the state of a removed stage.
+    /// Accepts the consequence that the status of a stuck stream names, such as repeated output, going on
+    /// without a removed source, or the loss of the state of a removed stage.
     ///
     /// # Errors
     /// Fails unless the stream is stuck for such a reason.
@@ -140,17 +140,27 @@ impl StreamRef {
 
     /// **Deletes the state of all keys**, and reads each source again from its first record with a broker's
     /// timestamp from `time` on. This fills a window that a deploy has added, or repeats the work with corrected
-    /// code. Choose a time from which all state can be built again.
+    /// code. Choose a time from which all state can be built again. Windows that begin before it are withheld.
     ///
     /// # Errors
     /// Fails if a source cannot be read from a time on, as files cannot, or if the time looks like seconds. Nothing
     /// has changed then.
     pub async fn rewind(&self, time: Millis, output: Rewind) -> Result<(), StreamError> {
-        if LIKELY_SECONDS.contains(&time) {
-            let why = format!("the time {time} looks like seconds: give milliseconds since 1970");
-            return Err(StreamError::Invalid(why));
-        }
+        check_unit(time)?;
         self.request(|reply| Request::Ask(Question::Rewind { time, output, reply })).await
+    }
+
+    /// Moves one source to its first record with a broker's timestamp from `time` on, or without a time to its
+    /// start, and keeps the state. `source` is a name as the status has it, such as `kafka:payments`.
+    ///
+    /// Records that it reads again are handled again, as late events, and their effects have new keys.
+    ///
+    /// # Errors
+    /// Fails if the stream has no such source, if that cannot be read from a time on, or if the time looks like
+    /// seconds. Nothing has changed then.
+    pub async fn reset(&self, source: &str, time: Option<Millis>) -> Result<(), StreamError> {
+        time.map_or(Ok(()), check_unit)?;
+        self.request(|reply| Request::Ask(Question::Reset { source: source.into(), time, reply })).await
     }
 
     pub(crate) async fn repair(&self, action: Action) -> Result<(), StreamError> {
@@ -206,4 +216,12 @@ impl StreamRef {
             ),
         }))
     }
+}
+
+fn check_unit(time: Millis) -> Result<(), StreamError> {
+    if LIKELY_SECONDS.contains(&time) {
+        let why = format!("the time {time} looks like seconds: give milliseconds since 1970");
+        return Err(StreamError::Invalid(why));
+    }
+    Ok(())
 }

@@ -64,7 +64,7 @@ impl Feed {
             partitions.iter().map(|(id, it)| (id.number.into(), it.position.clone())).collect();
         let connection = match partitions.first_key_value() {
             Some((id, progress)) if spec.layout == Layout::Unsorted => {
-                open_sorted(post, *id, progress.position.as_deref(), scope).await?
+                open_sorted(post, source, *id, progress.position.as_deref(), scope).await?
             }
             _ => {
                 let opened = spec.input.open(&post.plan.stream, &from).await;
@@ -116,17 +116,20 @@ impl Feed {
     /// Moves the position of each partition that has nothing in store past whatever is no record.
     pub(super) fn skip_gaps(&self, partitions: &mut Partitions) {
         for (id, progress) in partitions {
-            if let Some(position) = &mut progress.position
-                && self.lanes[id].chunks.is_empty()
-                && let Some(later) = self.connection.past_gap(id.number.into())
-            {
-                *position = later;
+            if let Some(later) = self.past_gap(*id, progress) {
+                progress.position = Some(later);
             }
         }
     }
 
     pub(super) fn is_finished(&self) -> bool {
         self.lanes.values().all(|lane| lane.is_finished)
+    }
+
+    fn past_gap(&self, partition: PartitionId, progress: &Progress) -> Option<Position> {
+        let position = progress.position.as_ref()?;
+        let later = self.connection.past_gap(partition.number.into())?;
+        (self.lanes[&partition].chunks.is_empty() && later != *position).then_some(later)
     }
 
     async fn offer(
@@ -141,8 +144,9 @@ impl Feed {
         if rest == Rest::CaughtUp {
             seen_at -= millis(self.connection.answer_age(partition.number.into()));
         }
+        let has_moved = records.is_empty() && self.past_gap(partition, progress).is_some();
         let mut offer =
-            Offer { partition, reached: progress.reached, chunk: None, rest, lag, seen_at };
+            Offer { partition, reached: progress.reached, chunk: None, rest, lag, seen_at, has_moved };
         let lane = self.lanes.entry(partition).or_default();
         lane.is_finished = rest == Rest::Finished;
         if !records.is_empty() {

@@ -16,11 +16,12 @@ const FETCH_RECORDS: usize = 2_048;
 /// Reads the only partition to its end, and returns a reader of the sorted records after a position.
 pub(super) async fn open_sorted(
     post: &Post,
+    number: usize,
     partition: PartitionId,
     position: Option<&str>,
     scope: &mut Scope,
 ) -> Result<Box<dyn Reader>, Halt> {
-    let source = &post.graph.sources[usize::from(partition.source)];
+    let source = &post.graph.sources[number];
     // A live stream must not wait for its history at each restart.
     let precedes_live = source.timing.span.end < Millis::MAX;
     if let Some(ended) = position.filter(|_| precedes_live).and_then(Sorter::ended) {
@@ -28,7 +29,7 @@ pub(super) async fn open_sorted(
     }
     let halt = |fault| Halt::of(&source.input.name(), &fault);
     let mut origin = source.input.open(&post.plan.stream, &[(0, None)]).await.map_err(halt)?;
-    post.locators.lock().insert(partition.source.into(), origin.locator());
+    post.locators.lock().insert(number, origin.locator());
     let mut sorter = Sorter::new(SORT_RUN_BYTES);
     loop {
         let mut fetched = origin.fetch(0, FETCH_RECORDS).await.map_err(halt)?;

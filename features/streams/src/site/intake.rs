@@ -8,7 +8,7 @@ use mobula_connectors::{LIKELY_SECONDS, Record, check_size};
 use super::held::Run;
 use crate::archive;
 use crate::batch::{Event, Events, PartitionId, Place, Stamp};
-use crate::error::Halt;
+use crate::error::{Halt, Repair};
 use crate::format::Chunk;
 use crate::graph::{Layout, SourceSpec, Timing};
 use crate::limits::FUTURE_MAX;
@@ -128,11 +128,15 @@ impl Lateness<'_> {
 
 /// Refuses a partition whose first time is evidently in seconds, with which no window would ever expire.
 pub(super) fn check_unit(source: &SourceSpec, first: &Decoded, clock: Millis) -> Result<(), Halt> {
-    match first.run.records.front().map(|record| record.stamp.time) {
-        Some(time) if looks_like_seconds(time, clock) => Err(Halt::stuck(format!(
-            "{} begins at the time {time}, which looks like seconds: give milliseconds, or in Python `unit=\"s\"`",
-            source.input.name()
-        ))),
+    match first.run.records.front().map(|record| &record.stamp) {
+        Some(stamp) if looks_like_seconds(stamp.time, clock) => Err(Halt::Stuck {
+            reason: format!(
+                "{} begins at the time {}, which looks like seconds: give milliseconds, or in Python `unit=\"s\"`",
+                source.input.name(),
+                stamp.time
+            ),
+            repair: Some(Repair::SkipEvent(stamp.at(Place::Decoder))),
+        }),
         _ => Ok(()),
     }
 }

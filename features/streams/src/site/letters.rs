@@ -34,6 +34,7 @@ pub(crate) struct Plan {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReaderPlan {
     pub(crate) site: usize,
+    /// The place of its source in the definition. Its partitions have the slot of that source.
     pub(crate) source: usize,
     pub(crate) partitions: Vec<PartitionId>,
 }
@@ -56,6 +57,12 @@ impl Plan {
 
     pub(crate) fn reader_of(&self, partition: PartitionId) -> Option<usize> {
         self.readers.iter().position(|reader| reader.partitions.contains(&partition))
+    }
+
+    /// Returns the place in the definition of the source that a partition belongs to.
+    pub(crate) fn source_of(&self, partition: PartitionId) -> Option<usize> {
+        let is_its = |id: &PartitionId| id.source == partition.source;
+        self.readers.iter().find(|it| it.partitions.first().is_some_and(is_its)).map(|it| it.source)
     }
 }
 
@@ -193,6 +200,8 @@ pub(crate) struct Offer {
     pub(crate) rest: mobula_connectors::Rest,
     pub(crate) lag: u64,
     pub(crate) seen_at: Millis,
+    /// Whether its position has passed entries that are no records, which only a checkpoint would store.
+    pub(crate) has_moved: bool,
 }
 
 /// What a reader, or one stage of a worker, has made of a round.

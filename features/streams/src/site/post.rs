@@ -113,8 +113,8 @@ impl Post {
     /// Puts the place of an event before the reason for which it holds the stream up. The first site reads from
     /// every source, and all files.
     pub(crate) fn locate(&self, event: &Stamp, reason: &str) -> String {
-        let Some(partition) = event.partition() else { return format!("at {event}, {reason}") };
-        let source = usize::from(partition.source);
+        let record = event.partition().and_then(|it| Some((it, self.plan.source_of(it)?)));
+        let Some((partition, source)) = record else { return format!("at {event}, {reason}") };
         let position = match self.locators.lock().get(&source) {
             Some(locator) => locator(partition.number.into(), event.offset),
             None => event.to_string(),

@@ -96,6 +96,12 @@ pub(crate) struct Fields {
     pub(crate) types: BTreeMap<String, String>,
     pub(crate) renamed: BTreeMap<String, String>,
     pub(crate) retired: Vec<String>,
+    /// The fields of events by which it is keyed, unless a function does that.
+    #[serde(default)]
+    pub(crate) key: Option<String>,
+    /// The length of each field that is a window.
+    #[serde(default)]
+    pub(crate) windows: BTreeMap<String, Millis>,
 }
 
 /// What a read returns.

@@ -152,9 +152,10 @@ impl Lines {
         self.file.seek(SeekFrom::Start(start)).map_err(failed(&self.path))?;
         (&self.file).take(length).read_to_end(&mut buffer).map_err(failed(&self.path))?;
         if buffer.get(..cursor).map(crc32fast::hash) != Some(mark.checksum) {
-            return Err(self.refusal(
-                "was truncated, replaced or rotated: restore it, and only append lines or add files to a folder",
-            ));
+            return Err(crate::replaced(&format!(
+                "{} was truncated, replaced or rotated: restore it, and only append lines or add files to a folder",
+                self.path.display()
+            )));
         }
         if let Some(problem) = (mark.byte == 0).then(|| other_format(&buffer)).flatten() {
             return Err(self.refusal(problem));

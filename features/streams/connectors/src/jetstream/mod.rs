@@ -42,6 +42,14 @@ impl Input for JetStreamInput {
         self.0.set(option, value)
     }
 
+    fn identity(&self) -> Outcome<'_, Option<String>> {
+        Box::pin(async { Ok(Some(pull::identity(self.0.connect().await?.cached_info()))) })
+    }
+
+    fn tolerates_loss(&self) -> bool {
+        self.0.tolerates_loss()
+    }
+
     fn first_positions<'a>(&'a self, _stream: &'a str) -> Outcome<'a, Vec<(u32, Position)>> {
         match self.0.start {
             Start::Time(time) => self.positions_at(time),
@@ -109,6 +117,11 @@ impl Reader for JetStreamReader {
     fn answer_age(&self, _: u32) -> Duration {
         let asked_at = self.latest.as_ref().ok().and_then(|batch| batch.ended_at);
         asked_at.map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
+    fn past_gap(&self, _: u32) -> Option<Position> {
+        let batch = self.latest.as_ref().ok().filter(|batch| batch.records.is_empty())?;
+        Some(Place { next: batch.passed?, backlog_end: batch.backlog_end }.to_string())
     }
 
     fn take_warnings(&mut self) -> Vec<String> {

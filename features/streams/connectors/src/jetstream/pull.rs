@@ -7,7 +7,7 @@ use std::mem;
 use std::time::{Duration, Instant};
 
 use async_nats::jetstream::consumer::{DeliverPolicy, PullConsumer};
-use async_nats::jetstream::stream::State;
+use async_nats::jetstream::stream::Info;
 use futures::TryStreamExt;
 use mobula_actors::Fault;
 use tokio::sync::mpsc::Sender;
@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::settings::Settings;
 use crate::broker::{Place, SILENCE_MAX, records_lost, records_passed};
-use crate::{Record, check_size};
+use crate::{Record, check_size, replaced};
 
 /// The size that a batch aims at, and the least and the greatest number of messages that it asks for.
 const BATCH_BYTES: usize = 4 << 20;
@@ -34,6 +34,8 @@ pub(super) struct Batch {
     pub(super) ended_at: Option<Instant>,
     /// See [`Place::backlog_end`].
     pub(super) backlog_end: u64,
+    /// All messages before this sequence number have been returned, or have other subjects.
+    pub(super) passed: Option<u64>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -44,7 +46,11 @@ pub(super) struct Puller {
     next: Option<u64>,
     /// The first sequence number whose expiry would be a loss. It also passes those of other subjects.
     needed: Option<u64>,
+    /// See [`Batch::passed`].
+    passed: Option<u64>,
     backlog_end: Option<u64>,
+    /// The [`identity`] of the stream, once the server has answered.
+    identity: Option<String>,
     warnings: Vec<String>,
 }
 
@@ -63,7 +69,7 @@ impl Puller {
         batches: Sender<Result<Batch, Fault>>,
     ) -> Self {
         let (next, backlog_end) = place.map(|it| (it.next, it.backlog_end)).unzip();
-        Self { settings, batches, next, needed: next, backlog_end, warnings: Vec::new() }
+        Self { settings, batches, next, needed: next, passed: None, backlog_end, identity: None, warnings: Vec::new() }
     }
 
     pub(super) async fn run(mut self) {
@@ -79,7 +85,7 @@ impl Puller {
 
     async fn pull(&mut self) -> Result<Infallible, Fault> {
         let mut stream = self.settings.connect().await?;
-        self.check(&stream.cached_info().state, self.needed)?;
+        self.check(stream.cached_info(), self.needed)?;
         let end = stream.cached_info().state.last_sequence + 1;
         let backlog_end = *self.backlog_end.get_or_insert(end);
         let config = self.settings.consumer(from_sequence(self.next));
@@ -94,16 +100,20 @@ impl Puller {
             let after = batch.records.back().map(|last| last.offset + 1);
             let missing = self.first_missing(&batch);
             if missing < after || checked_at.elapsed() > CHECK_INTERVAL {
-                self.check(&answer(stream.info()).await?.state, missing)?;
+                self.check(answer(stream.info()).await?, missing)?;
                 checked_at = Instant::now();
                 if after.is_none() {
                     self.needed = self.needed.map(|needed| needed.max(known_end));
+                    if self.next.is_some_and(|next| next < known_end) && cursor.has_all().await? {
+                        self.passed = Some(known_end);
+                    }
                 }
             }
             self.next = after.or(self.next);
             self.needed = self.needed.max(after);
             let warnings = mem::take(&mut self.warnings);
-            self.batches.send(Ok(Batch { backlog_end, warnings, ..batch })).await?;
+            let passed = self.passed.filter(|passed| Some(*passed) > self.next);
+            self.batches.send(Ok(Batch { backlog_end, passed, warnings, ..batch })).await?;
             if after.is_none() {
                 sleep(IDLE_PAUSE).await;
             }
@@ -117,8 +127,11 @@ impl Puller {
     }
 
     /// Fails if a sequence number lies outside of the stream, unless that loss is acceptable.
-    fn check(&mut self, state: &State, needed: Option<u64>) -> Result<(), Fault> {
-        let (first, end) = (state.first_sequence, state.last_sequence + 1);
+    fn check(&mut self, stream: &Info, needed: Option<u64>) -> Result<(), Fault> {
+        if *self.identity.get_or_insert_with(|| identity(stream)) != identity(stream) {
+            return Err(replaced("it was deleted and created anew"));
+        }
+        let (first, end) = (stream.state.first_sequence, stream.state.last_sequence + 1);
         let Some(needed) = needed.filter(|it| !(first..=end).contains(it)) else { return Ok(()) };
         let cause = if needed < first {
             format!("the messages {needed} to {} have expired or were purged", first - 1)
@@ -126,7 +139,7 @@ impl Puller {
             format!("the stream was replaced by one that ends before message {}", needed - 1)
         };
         let is_backlog = needed < first && Some(first) <= self.backlog_end;
-        if !is_backlog && self.settings.get("auto.offset.reset") != Some("earliest") {
+        if !is_backlog && !self.settings.tolerates_loss() {
             return Err(records_lost(&cause));
         }
         self.warnings.push(records_passed(&cause));
@@ -139,6 +152,13 @@ impl Puller {
 }
 
 impl Cursor {
+    /// Whether it has got every message of its subject that the stream has had so far. An empty batch does not
+    /// prove that.
+    async fn has_all(&mut self) -> Result<bool, Fault> {
+        let info = answer(self.consumer.info()).await?;
+        Ok(info.num_pending == 0 && info.delivered.consumer_sequence == self.deliveries)
+    }
+
     async fn batch(&mut self) -> Result<Batch, Fault> {
         let (asked_at, request) = (Instant::now(), self.consumer.fetch());
         let mut messages = answer(request.max_messages(self.batch_records).messages()).await?;
@@ -163,6 +183,11 @@ impl Cursor {
         let is_at_end = mem::replace(&mut self.pending, pending) == 0 && records.is_empty();
         Ok(Batch { ended_at: is_at_end.then_some(asked_at), records, pending, ..Batch::default() })
     }
+}
+
+/// Returns the time at which a stream was created.
+pub(super) fn identity(stream: &Info) -> String {
+    stream.created.unix_timestamp_nanos().to_string()
 }
 
 pub(super) fn from_sequence(next: Option<u64>) -> DeliverPolicy {

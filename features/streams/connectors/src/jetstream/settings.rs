@@ -81,6 +81,10 @@ impl Settings {
         self.options.get(option).map(String::as_str)
     }
 
+    pub(super) fn tolerates_loss(&self) -> bool {
+        self.get("auto.offset.reset") == Some("earliest")
+    }
+
     pub(super) async fn connect(&self) -> Result<Stream, Fault> {
         let client = Box::pin(self.credentials()?.connect(self.servers()?)).await;
         let client = client

@@ -47,6 +47,7 @@ impl Attempt<'_> {
                 self.check_sink(sink, delivered.unwrap_or(0))?;
             }
             Notice::Offers(offers) => {
+                self.has_moved |= offers.iter().any(|offer| offer.has_moved);
                 offers.iter().for_each(|offer| self.frontier.offer(offer, now()))
             }
             Notice::Done(report) => {

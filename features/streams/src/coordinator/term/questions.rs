@@ -1,9 +1,11 @@
 //! What a term does with reads and with the requests of operators.
 
+use mobula_connectors::Position;
+
 use super::Term;
 use crate::coordinator::attempt::Attempt;
 use crate::coordinator::reads::{READS_MAX, Read, Standby};
-use crate::coordinator::store::{Starts, Store, check_sources};
+use crate::coordinator::store::{Starts, Store};
 use crate::error::{Halt, Repair, StreamError};
 use crate::graph::Graph;
 use crate::protocol::{Action, Answer, Question, Rewind};
@@ -18,6 +20,11 @@ pub(super) enum Order {
         starts: Starts,
         time: Millis,
         output: Rewind,
+        reply: Answer<()>,
+    },
+    Reset {
+        source: String,
+        positions: Vec<(u32, Position)>,
         reply: Answer<()>,
     },
 }
@@ -38,7 +45,7 @@ impl Term {
                     self.parked.push(Read { kind, key, form, reply });
                 }
             }
-            Question::Repair(_, reply) | Question::Rewind { reply, .. } if self.order.is_some() => {
+            Question::Repair(_, reply) | Question::Rewind { reply, .. } | Question::Reset { reply, .. } if self.order.is_some() => {
                 reply.send(refused("the stream is carrying out another request".into()));
             }
             Question::Repair(action, reply) => {
@@ -58,6 +65,12 @@ impl Term {
                     Err(why) => reply.send(refused(why)),
                 }
             }
+            Question::Reset { source, time, reply } => {
+                match positions_of(&self.shared.graph, &source, time).await {
+                    Ok(positions) => self.order = Some(Order::Reset { source, positions, reply }),
+                    Err(why) => reply.send(refused(why)),
+                }
+            }
         }
     }
 
@@ -66,13 +79,18 @@ impl Term {
             Order::Repair(None, reply) => reply,
             Order::Repair(Some(repair), reply) => store.repair(&repair).await.map(|()| reply)?,
             Order::Rewind { starts, time, output, reply } => {
-                if let Err(why) = check_sources(&store.history, &self.shared.graph) {
+                if let Err(halt) = store.check_sources(&self.shared.graph) {
+                    let why = halt.reason();
                     reply.send(Err(StreamError::Invalid(format!("that would not help: {why}"))));
                     return Ok(());
                 }
                 (self.lags, self.standby) = (None, None);
                 let missed_until = missed_until(&self.shared.graph, time);
                 store.rewind(starts, missed_until, output == Rewind::Quiet).await.map(|()| reply)?
+            }
+            Order::Reset { source, positions, reply } => {
+                self.lags = None;
+                store.reset_source(&source, positions).await.map(|()| reply)?
             }
         };
         self.announce(StreamState::Starting, None);
@@ -136,8 +154,26 @@ pub(super) fn advice(repair: Option<&Repair>, stream: &str) -> (Action, String) 
         }
         Some(Repair::Reopen) => (Action::Accept, "continues without them"),
         Some(Repair::ForgetKind(_)) => (Action::Accept, "deletes that state"),
+        Some(Repair::ParkSource(_)) => (
+            Action::Accept,
+            "continues without it and its records that wait, and keeps the state and its position",
+        ),
+        Some(Repair::ResetSource(_)) => {
+            (Action::Accept, "reads that source from its start, and keeps the state")
+        }
     };
     (action, format!("`mobula streams {} {stream}` {effect}", format!("{action:?}").to_lowercase()))
+}
+
+/// Returns the positions of one source before a time. It has none at its start.
+async fn positions_of(graph: &Graph, source: &str, time: Option<Millis>) -> Result<Vec<(u32, Position)>, String> {
+    let Some(spec) = graph.source(source) else {
+        return Err(format!("the stream has no source {source:?}, but only {:?}", graph.source_names()));
+    };
+    match time {
+        Some(time) => spec.input.positions_at(time).await.map_err(|it| format!("{source}: {it}")),
+        None => Ok(Vec::new()),
+    }
 }
 
 /// Returns up to when a stream lacks events if it is rewound to a time. The history before `then` may have all.

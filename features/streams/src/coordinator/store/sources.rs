@@ -1,0 +1,170 @@
+//! Which sources a stream has read, and where each continues.
+//!
+//! Positions, rounds and the keys of effects name a source by its *slot*.
+//!
+//! - **SS-1** A source keeps its slot wherever it stands in the definition.
+//! - **SS-2** A slot that has had records is never used again. A source that is reset gets a new one, so its
+//!   old positions no longer count, and its effects have new keys.
+
+use std::collections::{BTreeMap, HashMap};
+
+use mobula_connectors::Position;
+
+use super::Store;
+use crate::batch::PartitionId;
+use crate::error::{Halt, Repair};
+use crate::format::{History, Parked, Section};
+use crate::graph::Graph;
+
+/// The positions of the partitions of each source, by its name.
+pub(in crate::coordinator) type Starts = BTreeMap<String, Vec<(u32, Position)>>;
+
+impl Store {
+    /// Returns the slot of each source of a definition (SS-1).
+    pub(in crate::coordinator) fn slots(&self, graph: &Graph) -> Vec<u16> {
+        let (read, mut slots) = (read_sources(&self.history), Vec::new());
+        let mut unused = read.len() as u16..;
+        for name in graph.source_names() {
+            let mut known = (0..).zip(read).filter(|(slot, _)| !slots.contains(slot));
+            let slot = known.find(|(_, other)| **other == name).map(|(slot, _)| slot);
+            slots.extend(slot.or_else(|| unused.next()));
+        }
+        slots
+    }
+
+    /// Refuses a definition that lacks a source which was read, unless an operator has accepted that.
+    pub(in crate::coordinator) fn check_sources(&self, graph: &Graph) -> Result<(), Halt> {
+        let (slots, parked) = (self.slots(graph), &self.history.parked);
+        let is_missing = |(slot, name): &(u16, &String)| {
+            !name.is_empty()
+                && !slots.contains(slot)
+                && !parked.get(slot).is_some_and(|it| it.is_absent)
+        };
+        match (0..).zip(read_sources(&self.history)).find(is_missing) {
+            Some((slot, name)) => Err(Halt::Stuck {
+                reason: format!("it has read {name}, which is no longer among its sources"),
+                repair: Some(Repair::ParkSource(slot)),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the positions after which partitions are read that no checkpoint has.
+    pub(in crate::coordinator) fn starts(&self, graph: &Graph) -> HashMap<PartitionId, Position> {
+        let mut starts = HashMap::new();
+        for (source, name) in self.slots(graph).into_iter().zip(graph.source_names()) {
+            let first = self.history.starts.get(&name).into_iter().flatten();
+            let first = first.map(|(number, position)| (*number as u16, position.clone()));
+            let parked = self.history.parked.get(&source).into_iter();
+            for (number, position) in first.chain(parked.flat_map(|it| it.positions.clone())) {
+                starts.insert(PartitionId { source, number }, position);
+            }
+        }
+        starts
+    }
+
+    /// Returns the positions up to which the checkpoint covers the partitions.
+    pub(in crate::coordinator) async fn positions(
+        &self,
+        graph: &Graph,
+    ) -> Result<HashMap<PartitionId, Position>, Halt> {
+        let mut positions = self.starts(graph);
+        for section in self.latest_sections().await? {
+            if let Section::Partition(id, progress) = section {
+                positions.extend(progress.position.map(|position| (id, position)));
+            }
+        }
+        Ok(positions)
+    }
+
+    /// Gives the sources of a definition their slots, and asks each what only its server knows.
+    pub(super) async fn meet_sources(&mut self, stream: &str, graph: &Graph) -> Result<(), Halt> {
+        let (slots, history) = (self.slots(graph), &mut self.history);
+        history.sources.truncate(history.sources_read);
+        for (slot, name) in slots.iter().zip(graph.source_names()) {
+            history.sources.extend((usize::from(*slot) >= history.sources_read).then_some(name));
+            history.parked.entry(*slot).and_modify(|parked| parked.is_absent = false);
+        }
+        for (slot, input) in slots.into_iter().zip(graph.sources.iter().map(|it| &it.input)) {
+            let (name, is_read) = (input.name(), usize::from(slot) < history.sources_read);
+            let halt = |fault| Halt::of(&name, &fault);
+            if let Some(identity) = input.identity().await.map_err(halt)? {
+                let has_position = is_read || history.starts.contains_key(&name);
+                let known = history.identities.entry(name.clone()).or_insert(identity.clone());
+                if *known != identity && has_position {
+                    return Err(Halt::replaced(&name, "it was deleted and created anew"));
+                }
+                *known = identity;
+            }
+            // The first answer stays.
+            if !is_read && !history.starts.contains_key(&name) {
+                let positions = input.first_positions(stream).await.map_err(halt)?;
+                history.starts.extend((!positions.is_empty()).then_some((name, positions)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the stream go on without a source, and keeps its positions.
+    pub(super) async fn park_source(&mut self, slot: u16) -> Result<(), Halt> {
+        let saved = self.leave_slot(slot).await?;
+        let empty = Parked { positions: Vec::new(), is_absent: true };
+        let parked = self.history.parked.entry(slot).or_insert(empty);
+        let positions = BTreeMap::from_iter(parked.positions.drain(..).chain(saved));
+        *parked = Parked { positions: positions.into_iter().collect(), is_absent: true };
+        Ok(())
+    }
+
+    /// Lets a source continue after other positions, or without any from its start (SS-2). The state stays.
+    pub(in crate::coordinator) async fn reset_source(
+        &mut self,
+        name: &str,
+        positions: Vec<(u32, Position)>,
+    ) -> Result<(), Halt> {
+        for slot in 0..read_sources(&self.history).len() {
+            if self.history.sources[slot] == name {
+                self.leave_slot(slot as u16).await?;
+                self.history.sources[slot].clear();
+                self.history.parked.remove(&(slot as u16));
+            }
+        }
+        self.history.identities.remove(name);
+        self.history.starts.insert(name.to_owned(), positions);
+        self.save().await
+    }
+
+    /// Removes a slot from the recorded rounds, counts its records that wait in the checkpoint as left out, and
+    /// returns its positions there.
+    async fn leave_slot(&mut self, slot: u16) -> Result<Vec<(u16, Position)>, Halt> {
+        let (mut positions, mut waiting) = (Vec::new(), 0);
+        for section in self.latest_sections().await? {
+            match section {
+                Section::Partition(id, progress) if id.source == slot => {
+                    positions.extend(progress.position.map(|position| (id.number, position)));
+                }
+                Section::Held(id, records) if id.source == slot => waiting += records.len(),
+                Section::HeldLate(id, records) if id.source == slot => waiting += records.len(),
+                _ => {}
+            }
+        }
+        self.history.checkpoint.totals.left_out += waiting as u64;
+        for round in &mut self.history.rounds {
+            round.chunks.retain(|chunk| chunk.partition.source != slot);
+        }
+        Ok(positions)
+    }
+
+    /// Returns what the latest checkpoint has of the partitions.
+    async fn latest_sections(&self) -> Result<Vec<Section>, Halt> {
+        let mut all = Vec::new();
+        for part in self.history.checkpoint.parts.clone() {
+            all.extend(self.sections(part).await?.into_iter().filter(|it| it.partition().is_some()));
+        }
+        Ok(all)
+    }
+}
+
+/// Returns the names in the slots up to the last one that has had records.
+fn read_sources(history: &History) -> &[String] {
+    history.sources.get(..history.sources_read).unwrap_or(&history.sources)
+}
