@@ -71,6 +71,8 @@ pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 pub const CHECKPOINT_INTERVAL_WITH_FILES: Duration = Duration::from_secs(10);
 /// How long a planned restart waits for its checkpoint.
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// For how long the old workers answer reads after a planned restart, unless the new ones are ready earlier.
+pub const HANDOVER_READS_MAX: Duration = Duration::from_secs(120);
 /// How long the threads and idle processes of a stream that starts again have to end before they are killed.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of events in one request of `ask`.

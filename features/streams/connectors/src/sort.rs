@@ -11,7 +11,9 @@ use bytes::{Buf, BufMut, Bytes};
 use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 
-use crate::{FETCH_BYTES, Fetched, Locator, Outcome, Reader, Record, Rest, foreign_position, replaced};
+use crate::{
+    FETCH_BYTES, Fetched, Locator, Outcome, Reader, Record, Rest, foreign_position, replaced,
+};
 
 /// Merging holds one block of each run.
 const BLOCK_BYTES: usize = 64 << 10;

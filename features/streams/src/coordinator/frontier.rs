@@ -226,7 +226,15 @@ mod tests {
         let partition = PartitionId { source: 0, number };
         let chunk =
             newest.map(|time| (Chunk { partition, records: 1, clock: NOW, checksum: 0 }, time));
-        Offer { partition, reached: NEVER, chunk, rest, lag: 0, seen_at: Millis::MAX, has_moved: false }
+        Offer {
+            partition,
+            reached: NEVER,
+            chunk,
+            rest,
+            lag: 0,
+            seen_at: Millis::MAX,
+            has_moved: false,
+        }
     }
 
     #[test]

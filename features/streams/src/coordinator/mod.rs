@@ -18,4 +18,5 @@ mod term;
 mod warnings;
 
 pub(crate) use self::once::run_once;
+pub(crate) use self::reads::Read;
 pub(crate) use self::term::{FindExtension, SharedStream, Term};

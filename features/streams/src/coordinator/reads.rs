@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use mobula_node::WeakNode;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use super::sites::Sites;
 use super::store::Store;
 use crate::error::{Halt, StreamError};
 use crate::format::shard_of;
 use crate::graph::Graph;
+use crate::limits::HANDOVER_READS_MAX;
 use crate::protocol::{Answer, Found};
 use crate::site::Post;
 use crate::site::letters::{Letter, Notice, WorkerMsg};
@@ -20,11 +22,11 @@ use crate::time::{Millis, NEVER};
 /// The number of reads that may wait in each queue. Beyond that, their callers ask again.
 pub(super) const READS_MAX: usize = 4_096;
 
-pub(super) struct Read {
-    pub(super) kind: String,
-    pub(super) key: String,
-    pub(super) form: Form,
-    pub(super) reply: Answer<Found>,
+pub(crate) struct Read {
+    pub(crate) kind: String,
+    pub(crate) key: String,
+    pub(crate) form: Form,
+    pub(crate) reply: Answer<Found>,
 }
 
 /// The reads that a worker has yet to answer.
@@ -34,8 +36,8 @@ pub(super) struct Reads {
     sent: u64,
 }
 
-/// Workers on this node that have loaded the checkpoint only to answer reads. Dropping this ends them.
-pub(super) struct Standby {
+/// Workers that have a checkpoint, and only answer reads. Dropping this ends them.
+pub(crate) struct Standby {
     /// The number of the round of the checkpoint.
     pub(super) checkpoint: u64,
     queue: mpsc::Sender<Read>,
@@ -76,6 +78,17 @@ impl Reads {
 }
 
 impl Standby {
+    /// Keeps the workers of an attempt that has ended with a checkpoint. If they fail, the callers ask again.
+    pub(super) fn of(sites: Sites, mut open: Reads, checkpoint: u64) -> Self {
+        let (queue, mut reads) = mpsc::channel(READS_MAX);
+        sites.close_connections();
+        tokio::spawn(async move {
+            let _ = timeout(HANDOVER_READS_MAX, serve(Ok(sites), &mut reads, &mut open)).await;
+        });
+        Self { checkpoint, queue }
+    }
+
+    /// Loads the checkpoint into workers on this node.
     pub(super) async fn start(
         name: &str,
         graph: &Arc<Graph>,
@@ -99,12 +112,12 @@ impl Standby {
         Self { checkpoint: store.history.checkpoint.tick.number, queue }
     }
 
-    pub(super) fn read(&self, read: Read) {
+    pub(crate) fn read(&self, read: Read) {
         // If too many wait, the caller asks again.
         let _ = self.queue.try_send(read);
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.queue.is_closed()
     }
 }

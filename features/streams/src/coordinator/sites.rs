@@ -133,6 +133,13 @@ impl Sites {
             .for_each(|it| self.post.send(Letter::Reader(it, message())));
     }
 
+    /// Lets go of the sources and sinks, and leaves the workers as they are.
+    pub(super) fn close_connections(&self) {
+        self.tell_readers(|| ReaderMsg::Close);
+        let sinks = 0..self.post.graph.sinks.len();
+        sinks.for_each(|sink| self.post.send(Letter::Writer(sink, WriterMsg::Close)));
+    }
+
     async fn spawn(&mut self, others: &[ActorRef<StreamsMsg>]) -> Result<(), mobula_actors::Fault> {
         let node = self.post.node.upgrade().ok_or(mobula_node::NoNode)?;
         self.actors.push(node.spawn(StreamSite::spec(self.post.clone())).await?);
@@ -196,7 +203,10 @@ impl Sites {
         match (plan.reader_of(partition), plan.source_of(partition)) {
             (None, Some(source)) => Err(Halt::replaced(
                 &graph.sources[source].input.name(),
-                &format!("it has lost its partition {}, so it is not the source that was read", partition.number),
+                &format!(
+                    "it has lost its partition {}, so it is not the source that was read",
+                    partition.number
+                ),
             )),
             (reader, _) => Ok(reader),
         }

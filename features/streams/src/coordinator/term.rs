@@ -10,6 +10,7 @@
 //! - **CT-3** When its node leaves or the hosts change, an attempt first takes a checkpoint, so that no
 //!   round is repeated. It ends without one if a host is lost, or after `HANDOVER_TIMEOUT`.
 //! - **CT-4** While no worker can answer, reads get the state of the last checkpoint.
+//! - **CT-5** After a planned restart, the old workers answer reads until the new ones have caught up.
 
 mod questions;
 
@@ -60,6 +61,8 @@ pub(crate) struct SharedStream {
     pub(crate) questions: Mutex<Option<mpsc::Sender<Question>>>,
     /// Whether the status of a stream that waits names an event, which may then be skipped.
     pub(crate) offers_skip: AtomicBool,
+    /// The workers of the last attempt, which may outlast the term (CT-5).
+    pub(crate) old_workers: Mutex<Option<Standby>>,
 }
 
 /// The time in which this node coordinates a stream. Dropping it withdraws the status and the queue
@@ -134,7 +137,11 @@ impl Term {
             let outcome = match halt {
                 Halt::Fenced => break,
                 Halt::Stuck { reason, repair: Some(Repair::ResetSource(source)) }
-                    if self.shared.graph.source(&source).is_some_and(|it| it.input.tolerates_loss()) =>
+                    if self
+                        .shared
+                        .graph
+                        .source(&source)
+                        .is_some_and(|it| it.input.tolerates_loss()) =>
                 {
                     let warning = format!("{reason}, and the stream reads it from its start");
                     store.warnings.add(&self.shared.name, warning);
@@ -180,6 +187,13 @@ impl Term {
             reason: None,
             ..attempt.status()
         });
+        if result.is_ok() && attempt.is_saved() && attempt.has_caught_up() {
+            let checkpoint = attempt.store.history.checkpoint.tick.number;
+            *shared.old_workers.lock() =
+                Some(Standby::of(attempt.sites, attempt.reads, checkpoint));
+        }
+        // Their callers ask again, and so reach whoever can answer.
+        self.parked.clear();
         result
     }
 
@@ -194,6 +208,9 @@ impl Term {
         let mut published = Instant::now();
         let mut closing_since = None;
         loop {
+            if attempt.has_caught_up() {
+                *self.shared.old_workers.lock() = None;
+            }
             let pause = attempt.advance().await?;
             let view = self.directory.view();
             attempt.is_closing |=
@@ -296,7 +313,9 @@ impl Term {
         let (graph, checkpoint) = (&self.shared.graph, store.history.checkpoint.tick.number);
         if self.lags.as_ref().is_none_or(|lags| lags.checkpoint != checkpoint) {
             self.lags = Some(match store.positions(graph).await {
-                Ok(positions) => Lags::start(graph.clone(), checkpoint, store.slots(graph), positions),
+                Ok(positions) => {
+                    Lags::start(graph.clone(), checkpoint, store.slots(graph), positions)
+                }
                 // Asking for the same checkpoint again would not help. The next attempt reports the cause.
                 Err(_) => Lags::unknown(checkpoint),
             });
@@ -373,6 +392,9 @@ impl Term {
 
 impl Drop for Term {
     fn drop(&mut self) {
+        if !self.shared.leaving.initialized() {
+            *self.shared.old_workers.lock() = None;
+        }
         *self.shared.questions.lock() = None;
         *self.shared.status.lock() = None;
     }

@@ -27,7 +27,7 @@ pub(crate) enum Request {
     Released,
     Status(Answer<released::Status>),
     Ask(Question),
-    /// Starts a site in place of any earlier one.
+    /// Starts a site, which runs until its coordinator ends it or is gone.
     StartSite {
         plan: Plan,
         site: usize,

@@ -97,7 +97,9 @@ pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String
             },
             Request::Reset(name, source, time) => {
                 match time.map(|time| fields::time(&time, 1_000_000)).transpose() {
-                    Ok(time) => find(&request, &name).reset(&source, time).await.map(|()| Value::Null),
+                    Ok(time) => {
+                        find(&request, &name).reset(&source, time).await.map(|()| Value::Null)
+                    }
                     Err(why) => Err(StreamError::Invalid(why)),
                 }
             }

@@ -26,6 +26,10 @@ use crate::steps::{Doubt, Fields, Form, Holdings, Keyed, Scope, Stage, keyed};
 use crate::time::Millis;
 use crate::windows::{Lateness, Origin};
 
+/// The encoded size from which a state explains a lack of memory, and the least that a key counts for that.
+const LARGE_STATE_BYTES: u64 = 16 << 20;
+const KEY_BYTES_MIN: u64 = 200;
+
 #[derive(Clone)]
 pub(super) struct Class {
     pub(super) code: Arc<Code>,
@@ -245,9 +249,23 @@ impl Actors {
             Some((format!("{kind} {key:?}"), stamp))
         };
         let call = process.call(self.class.number, "run", values, &round);
-        naming_slow_events(call, &culprit, &*scope.tell).await.map_err(|halt| match culprit() {
-            Some((who, stamp)) => blame(halt, &who, stamp),
-            None => self.blame_state(&process, halt),
+        let handled = naming_slow_events(call, &culprit, &*scope.tell).await;
+        handled.map_err(|halt| match (self.blame_size(&halt), culprit()) {
+            (Some(halt), _) => halt,
+            (None, Some((who, stamp))) => blame(halt, &who, stamp),
+            (None, None) => self.blame_state(&process, halt),
+        })
+    }
+
+    /// If a process with a large state runs out of memory, the event that it was handling is not the cause.
+    fn blame_size(&self, halt: &Halt) -> Option<Halt> {
+        let (Holdings { keys, bytes, .. }, why) = (self.holdings(), halt.reason());
+        let is_large = bytes.max(keys * KEY_BYTES_MIN) >= LARGE_STATE_BYTES;
+        let kind = &self.class.kind;
+        (is_large && why.to_lowercase().contains("memory")).then(|| {
+            let remedy = format!("give the node more memory, add nodes, or let {kind} forget old keys");
+            let reason = format!("the state of {kind} has outgrown the memory, with {keys} keys in one worker: {remedy} ({why})");
+            Halt::Crashed { reason, event: None }
         })
     }
 

@@ -29,11 +29,15 @@ pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Ve
     let (new, mut findings) = (Outline::of(graph), Vec::new());
     let mut find = |effect, text: String| findings.push(Finding::new(effect, fact(stream), text));
     for source in sources.iter().filter(|source| !new.sources.contains(source)) {
-        let text = format!("it would be stuck if it has read {source}, until `accept` lets it go on without that");
+        let text = format!(
+            "it would be stuck if it has read {source}, until `accept` lets it go on without that"
+        );
         find(Effect::Refused, text);
     }
     for source in new.sources.iter().filter(|source| !sources.contains(source)) {
-        let text = format!("it also reads {source}, whose old events are late; a rollback then needs `accept`");
+        let text = format!(
+            "it also reads {source}, whose old events are late; a rollback then needs `accept`"
+        );
         find(Effect::Changed, text);
     }
     for (kind, _) in
@@ -43,7 +47,12 @@ pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Ve
     }
     for (kind, fields) in &new.stages {
         match (stages.get(kind), fields) {
-            (None, _) => find(Effect::Changed, format!("the stage {kind} begins empty, and a rollback then needs `accept`, which deletes its state")),
+            (None, _) => find(
+                Effect::Changed,
+                format!(
+                    "the stage {kind} begins empty, and a rollback then needs `accept`, which deletes its state"
+                ),
+            ),
             (Some(Some(old)), Some(new)) => compare(kind, old, new, &mut find),
             (Some(None), None) => {}
             (Some(_), _) => {
@@ -56,12 +65,17 @@ pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Ve
 
 fn compare(kind: &str, old: &Fields, new: &Fields, find: &mut impl FnMut(Effect, String)) {
     if let Some((former, key)) = old.key.as_ref().zip(new.key.as_ref()).filter(|(a, b)| a != b) {
-        let text = format!("{kind} had the key {former} and has {key}, so its events would not find their state");
+        let text = format!(
+            "{kind} had the key {former} and has {key}, so its events would not find their state"
+        );
         find(Effect::Lost, text);
     }
     for (name, length) in &new.windows {
         if let Some(former) = old.windows.get(name).filter(|former| *former != length) {
-            find(Effect::Changed, format!("{kind}.{name} had a length of {former} ms and has {length} ms"));
+            find(
+                Effect::Changed,
+                format!("{kind}.{name} had a length of {former} ms and has {length} ms"),
+            );
         }
     }
     let present = |name: &String| new.renamed.get(name).unwrap_or(name).clone();

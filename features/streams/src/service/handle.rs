@@ -74,7 +74,8 @@ impl StreamsNode for Node {
 
 impl StreamRef {
     /// Returns the state of a key, or `None` if it has none. It includes all events whose results have been
-    /// delivered. While the stream is stuck or waits for a model, it is the state of the last checkpoint.
+    /// delivered. While the stream is stuck, waits for a model or moves to other nodes, it is the state of the
+    /// last checkpoint.
     ///
     /// # Errors
     /// Fails if the stream has no such stage, is stuck without a checkpoint, or does not answer.
@@ -160,7 +161,8 @@ impl StreamRef {
     /// seconds. Nothing has changed then.
     pub async fn reset(&self, source: &str, time: Option<Millis>) -> Result<(), StreamError> {
         time.map_or(Ok(()), check_unit)?;
-        self.request(|reply| Request::Ask(Question::Reset { source: source.into(), time, reply })).await
+        self.request(|reply| Request::Ask(Question::Reset { source: source.into(), time, reply }))
+            .await
     }
 
     pub(crate) async fn repair(&self, action: Action) -> Result<(), StreamError> {

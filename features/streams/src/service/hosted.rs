@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::join_all;
 use mobula_actors::{Actor, ActorRef, ExponentialBackoff, Fault};
 use mobula_durable::log::Log;
 use mobula_node::keys::{Directory, VIEW_INTERVAL};
-use mobula_node::{NoNode, Node, WeakNode, extension};
+use mobula_node::{Member, NoNode, Node, WeakNode, extension};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, SetOnce, oneshot};
-use tokio::time::sleep;
+use tokio::sync::{Notify, SetOnce};
+use tokio::time::{Instant, sleep};
 
-use crate::coordinator::{FindExtension, SharedStream, Term};
+use crate::coordinator::{FindExtension, Read, SharedStream, Term};
 use crate::error::StreamError;
 use crate::format::KIND;
 use crate::graph::Graph;
@@ -24,19 +25,21 @@ use crate::status::{StreamState, StreamStatus};
 /// How often a node checks whether the stream is free, although nothing suggests so.
 const CLAIM_INTERVAL: Duration = Duration::from_secs(10);
 const CLAIM_INTERVAL_MAX: Duration = Duration::from_secs(120);
+/// How long a coordinator that leaves waits for a sign of its successor.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Hosted {
     pub(super) shared: Arc<SharedStream>,
     /// What the metrics of this node say about the stream.
     pub(super) reported: Mutex<Option<StreamStatus>>,
-    /// The latest site that another node has started here.
-    site: Mutex<Option<ActorRef<SiteMsg>>>,
+    /// The sites that other nodes have started here. That of an earlier attempt may still answer reads.
+    sites: Arc<Mutex<Vec<ActorRef<SiteMsg>>>>,
     released: Notify,
 }
 
 impl Hosted {
     pub(super) fn new(name: &str, graph: Graph) -> Self {
-        let (status, questions, offers_skip, reported, site) = Default::default();
+        let (status, questions, offers_skip, old_workers, reported, sites) = Default::default();
         let shared = SharedStream {
             name: name.to_owned(),
             graph: Arc::new(graph),
@@ -44,8 +47,9 @@ impl Hosted {
             status,
             questions,
             offers_skip,
+            old_workers,
         };
-        Self { shared: Arc::new(shared), reported, site, released: Notify::new() }
+        Self { shared: Arc::new(shared), reported, sites, released: Notify::new() }
     }
 
     pub(super) fn labels(&self) -> [String; 2] {
@@ -68,14 +72,16 @@ impl Hosted {
                 while !self.shared.leaving.initialized() {
                     let view = all.view();
                     if let Some(log) = Log::claim(&node, KIND, &self.shared.name).await {
-                        let mut term =
-                            Term::new(self.shared.clone(), alike.clone(), find_extension);
-                        term.run(log).await;
+                        Term::new(self.shared.clone(), alike.clone(), find_extension)
+                            .run(log)
+                            .await;
                         // Two nodes that cannot see each other take the stream over ever more rarely.
                         // The pause doubles twice for each term.
                         pause = backoff.pause_after(backoff.pause_after(pause));
                         if self.shared.leaving.initialized() {
                             self.announce_release(&all, find_extension);
+                            self.await_successor(&all, find_extension).await;
+                            *self.shared.old_workers.lock() = None;
                         }
                     }
                     tokio::select! {
@@ -115,6 +121,9 @@ impl Hosted {
                 Some(_) => self.queue(Question::Repair(action, reply)),
                 None => {}
             },
+            Request::Ask(Question::Read { kind, key, form, reply }) => {
+                self.read(Read { kind, key, form, reply });
+            }
             Request::Ask(question) => self.queue(question),
         }
     }
@@ -135,12 +144,58 @@ impl Hosted {
     pub(super) async fn leave(&self) {
         // A node is drained before it stops, so this may be the second time.
         let _ = self.shared.leaving.set(());
-        until(|| self.shared.status.lock().is_none()).await;
-        let (ended, has_ended) = oneshot::channel();
-        let Some(site) = self.site.lock().clone() else { return };
-        site.on_down(Box::new(move |_| _ = ended.send(())));
-        // A monitor that is dropped has nothing left to watch.
-        let _ = has_ended.await;
+        until(|| {
+            self.shared.status.lock().is_none()
+                && !self.has_old_workers()
+                && self.sites.lock().is_empty()
+        })
+        .await;
+    }
+
+    /// A stream that is starting drops a read, so that its caller also asks the previous coordinator.
+    fn read(&self, read: Read) {
+        let state = self.shared.status.lock().as_ref().map(|status| status.state);
+        match self.shared.old_workers.lock().as_ref().filter(|it| !it.has_ended()) {
+            Some(workers) => workers.read(read),
+            None if state == Some(StreamState::Starting) => {}
+            None => {
+                let Read { kind, key, form, reply } = read;
+                self.queue(Question::Read { kind, key, form, reply });
+            }
+        }
+    }
+
+    fn has_old_workers(&self) -> bool {
+        self.shared.old_workers.lock().as_ref().is_some_and(|workers| !workers.has_ended())
+    }
+
+    /// Waits while the old workers are needed for reads, because another node is still starting the stream.
+    async fn await_successor(&self, hosts: &Directory, find_extension: FindExtension) {
+        let mut deadline = Instant::now() + SUCCESSOR_TIMEOUT;
+        while self.has_old_workers() && Instant::now() < deadline {
+            let Some(node) = hosts.node() else { return };
+            let (staying, members) = (&hosts.view().staying, node.members());
+            let may_succeed = |it: &&Member| {
+                Some(it.node) != node.id() && staying.contains(&it.node) && Log::is_on(it)
+            };
+            let others = members.iter().filter(may_succeed);
+            let others: Vec<_> = others.filter_map(|it| find_extension(&node, it.node)).collect();
+            drop(node);
+            let ask = |reply| StreamsMsg {
+                stream: self.shared.name.clone(),
+                request: Request::Status(reply),
+            };
+            let calls =
+                others.iter().map(|it| it.call(ask).timeout(SUCCESSOR_TIMEOUT).into_future());
+            match join_all(calls).await.into_iter().find_map(|answer| answer.ok()?.ok()) {
+                Some(status) if status.0.state == StreamState::Starting => {
+                    deadline = Instant::now() + SUCCESSOR_TIMEOUT;
+                }
+                None if !others.is_empty() => {}
+                _ => return,
+            }
+            sleep(VIEW_INTERVAL).await;
+        }
     }
 
     fn may_repair(&self, state: StreamState, action: Action) -> bool {
@@ -164,9 +219,9 @@ impl Hosted {
         }
         let post = Post::new(node.clone(), self.shared.graph.clone(), plan, site, None);
         let site = node.upgrade().ok_or(NoNode)?.spawn(StreamSite::spec(post)).await?;
-        if let Some(earlier) = self.site.lock().replace(site.clone()) {
-            earlier.stop();
-        }
+        self.sites.lock().push(site.clone());
+        let (sites, id) = (self.sites.clone(), site.id());
+        site.on_down(Box::new(move |_| sites.lock().retain(|site| site.id() != id)));
         Ok(site)
     }
 

@@ -3,11 +3,13 @@
 use mobula_serve::HttpError;
 use mobula_serve::axum::Router;
 use mobula_serve::axum::extract::{Path, State};
-use mobula_serve::axum::http::{StatusCode, header};
+use mobula_serve::axum::http::{StatusCode, Uri, header};
 use mobula_serve::axum::response::IntoResponse;
 use mobula_serve::axum::routing::get;
+use percent_encoding::percent_decode_str;
 
 use super::StreamRef;
+use crate::define::compound_key;
 use crate::error::StreamError;
 use crate::graph::check_name;
 use crate::steps::Form;
@@ -36,8 +38,15 @@ impl StreamRef {
 async fn view(
     State(stream): State<StreamRef>,
     Path((kind, key)): Path<(String, String)>,
+    uri: Uri,
 ) -> Result<impl IntoResponse, HttpError> {
-    match stream.find(&kind, &key, Form::View).await {
+    let mut found = stream.find(&kind, &key, Form::View).await;
+    if let (Ok(None), Some(compound)) =
+        (&found, compound_key_in(uri.path()).filter(|it| *it != key))
+    {
+        found = stream.find(&kind, &compound, Form::View).await;
+    }
+    match found {
         Ok(Some((time, json))) => Ok((
             [(header::CONTENT_TYPE, "application/json")],
             [("event-time", time), ("state-age", millis(age(time)))],
@@ -49,4 +58,10 @@ async fn view(
         Err(StreamError::Invalid(why)) => Err(HttpError::new(StatusCode::NOT_FOUND, why)),
         Err(error) => Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
     }
+}
+
+/// Reads the rest of a path as a compound key, each of whose parts is percent-encoded once.
+fn compound_key_in(path: &str) -> Option<String> {
+    let parts = path.split('/').skip(3).map(|part| percent_decode_str(part).decode_utf8().ok());
+    parts.collect::<Option<Vec<_>>>().map(compound_key)
 }

@@ -145,8 +145,15 @@ impl Feed {
             seen_at -= millis(self.connection.answer_age(partition.number.into()));
         }
         let has_moved = records.is_empty() && self.past_gap(partition, progress).is_some();
-        let mut offer =
-            Offer { partition, reached: progress.reached, chunk: None, rest, lag, seen_at, has_moved };
+        let mut offer = Offer {
+            partition,
+            reached: progress.reached,
+            chunk: None,
+            rest,
+            lag,
+            seen_at,
+            has_moved,
+        };
         let lane = self.lanes.entry(partition).or_default();
         lane.is_finished = rest == Rest::Finished;
         if !records.is_empty() {

@@ -86,6 +86,8 @@ pub(crate) enum ReaderMsg {
     ReadAhead,
     /// The latest checkpoint is complete.
     Stored,
+    /// No further round comes, but the workers still answer reads.
+    Close,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -165,6 +167,8 @@ pub(crate) enum WriterMsg {
     Open,
     /// Only the last of these rounds can be a checkpoint.
     Deliver(Vec<(Tick, Vec<Parcel>)>),
+    /// See [`ReaderMsg::Close`].
+    Close,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -2,7 +2,8 @@
 //!
 //! A `reader` decodes partitions and holds their events until the watermark has passed them. A `worker` has
 //! some shards of every keyed stage, and a `writer` has a sink. Each has a thread of its own. When any of
-//! them ends, the coordinator ends all sites and starts new ones.
+//! them ends, the coordinator ends all sites and starts new ones. After a planned restart, the old workers answer
+//! reads until the new ones are ready.
 
 mod chain;
 mod deadlines;

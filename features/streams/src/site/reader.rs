@@ -86,8 +86,14 @@ impl Actor for StreamReader {
                 self.run(round).await
             }
             ReaderMsg::Describe(round, refused) => self.write_dead_letters(round, refused).await,
+            // Its timer may fire once more after `Close`.
+            ReaderMsg::ReadAhead if self.feed.is_none() => Ok(()),
             ReaderMsg::ReadAhead => self.read_ahead(ctx).await,
             ReaderMsg::Stored => self.confirm(),
+            ReaderMsg::Close => {
+                (self.feed, self.held) = (None, Held::default());
+                Ok(())
+            }
         };
         conclude(result, &self.chain.post, ctx)
     }

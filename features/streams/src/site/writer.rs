@@ -52,23 +52,36 @@ impl Actor for StreamWriter {
 
     async fn handle(&mut self, message: WriterMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
         let (sink, began) = (self.sink, Instant::now());
-        self.post.busy_writers.fetch_add(1, Ordering::Relaxed);
         let notice = match message {
             WriterMsg::Open => self
-                .deliver(Vec::new())
+                .deliver_busily(Vec::new())
                 .await
                 .map(|delivered| Notice::SinkOpened { sink, delivered }),
             WriterMsg::Deliver(rounds) => self
-                .deliver(rounds)
+                .deliver_busily(rounds)
                 .await
                 .map(|_| Notice::Delivered { sink, busy: began.elapsed() }),
+            WriterMsg::Close => {
+                self.connection = None;
+                return Ok(());
+            }
         };
-        self.post.busy_writers.fetch_sub(1, Ordering::Relaxed);
         conclude(notice.map(|notice| self.post.notify(notice)), &self.post, ctx)
     }
 }
 
 impl StreamWriter {
+    /// Counts as a busy writer while it delivers.
+    async fn deliver_busily(
+        &mut self,
+        rounds: Vec<(Tick, Vec<Parcel>)>,
+    ) -> Result<Option<u64>, Halt> {
+        self.post.busy_writers.fetch_add(1, Ordering::Relaxed);
+        let delivered = self.deliver(rounds).await;
+        self.post.busy_writers.fetch_sub(1, Ordering::Relaxed);
+        delivered
+    }
+
     /// Tries until the sink has the rounds. Returns the round that it had when it was last opened.
     async fn deliver(&mut self, rounds: Vec<(Tick, Vec<Parcel>)>) -> Result<Option<u64>, Halt> {
         let graph = self.post.graph.clone();

@@ -69,7 +69,16 @@ impl Puller {
         batches: Sender<Result<Batch, Fault>>,
     ) -> Self {
         let (next, backlog_end) = place.map(|it| (it.next, it.backlog_end)).unzip();
-        Self { settings, batches, next, needed: next, passed: None, backlog_end, identity: None, warnings: Vec::new() }
+        Self {
+            settings,
+            batches,
+            next,
+            needed: next,
+            passed: None,
+            backlog_end,
+            identity: None,
+            warnings: Vec::new(),
+        }
     }
 
     pub(super) async fn run(mut self) {

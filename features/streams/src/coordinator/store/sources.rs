@@ -90,7 +90,7 @@ impl Store {
             let halt = |fault| Halt::of(&name, &fault);
             if let Some(identity) = input.identity().await.map_err(halt)? {
                 let has_position = is_read || history.starts.contains_key(&name);
-                let known = history.identities.entry(name.clone()).or_insert(identity.clone());
+                let known = history.identities.entry(name.clone()).or_insert_with(|| identity.clone());
                 if *known != identity && has_position {
                     return Err(Halt::replaced(&name, "it was deleted and created anew"));
                 }
@@ -158,7 +158,9 @@ impl Store {
     async fn latest_sections(&self) -> Result<Vec<Section>, Halt> {
         let mut all = Vec::new();
         for part in self.history.checkpoint.parts.clone() {
-            all.extend(self.sections(part).await?.into_iter().filter(|it| it.partition().is_some()));
+            all.extend(
+                self.sections(part).await?.into_iter().filter(|it| it.partition().is_some()),
+            );
         }
         Ok(all)
     }

@@ -45,7 +45,11 @@ impl Term {
                     self.parked.push(Read { kind, key, form, reply });
                 }
             }
-            Question::Repair(_, reply) | Question::Rewind { reply, .. } | Question::Reset { reply, .. } if self.order.is_some() => {
+            Question::Repair(_, reply)
+            | Question::Rewind { reply, .. }
+            | Question::Reset { reply, .. }
+                if self.order.is_some() =>
+            {
                 reply.send(refused("the stream is carrying out another request".into()));
             }
             Question::Repair(action, reply) => {
@@ -85,6 +89,7 @@ impl Term {
                     return Ok(());
                 }
                 (self.lags, self.standby) = (None, None);
+                *self.shared.old_workers.lock() = None;
                 let missed_until = missed_until(&self.shared.graph, time);
                 store.rewind(starts, missed_until, output == Rewind::Quiet).await.map(|()| reply)?
             }
@@ -166,9 +171,16 @@ pub(super) fn advice(repair: Option<&Repair>, stream: &str) -> (Action, String) 
 }
 
 /// Returns the positions of one source before a time. It has none at its start.
-async fn positions_of(graph: &Graph, source: &str, time: Option<Millis>) -> Result<Vec<(u32, Position)>, String> {
+async fn positions_of(
+    graph: &Graph,
+    source: &str,
+    time: Option<Millis>,
+) -> Result<Vec<(u32, Position)>, String> {
     let Some(spec) = graph.source(source) else {
-        return Err(format!("the stream has no source {source:?}, but only {:?}", graph.source_names()));
+        return Err(format!(
+            "the stream has no source {source:?}, but only {:?}",
+            graph.source_names()
+        ));
     };
     match time {
         Some(time) => spec.input.positions_at(time).await.map_err(|it| format!("{source}: {it}")),
