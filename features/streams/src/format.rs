@@ -69,6 +69,9 @@ pub(crate) struct History {
     /// What each kind lacks beyond that.
     #[serde(default)]
     pub(crate) gaps: BTreeMap<String, Gap>,
+    /// The kinds of the declared stages.
+    #[serde(default)]
+    pub(crate) declared: BTreeMap<String, Computed>,
     /// The sources that a deploy has once removed, by their slots.
     #[serde(default)]
     pub(crate) parked: BTreeMap<u16, Parked>,
@@ -90,6 +93,15 @@ pub(crate) struct Parked {
 pub(crate) struct Gap {
     /// It has not seen all events up to this time.
     pub(crate) missed_until: Option<Millis>,
+    /// It has dropped the windows that end by this time, because its lateness used to be shorter.
+    pub(crate) final_until: Option<Millis>,
+}
+
+/// How a declared stage has computed its state.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Computed {
+    pub(crate) declaration: String,
+    pub(crate) lateness: Millis,
 }
 
 /// The states that are checked after each event, so that an event is set aside if no checkpoint could store them.

@@ -2,11 +2,15 @@
 
 use std::collections::HashSet;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::Wire;
 use mobula_connectors::Input;
 
+use crate::declared::Reach;
+use crate::declared::retractions::Retractions;
+use crate::declared::shape::Shape;
 use crate::destination::Destination;
 use crate::limits::{
     BAD_SHARE_DEFAULT, CHECKPOINT_INTERVAL, CHECKPOINT_INTERVAL_WITH_FILES, MEMORY_BYTES_DEFAULT,
@@ -29,6 +33,7 @@ pub(crate) struct Graph {
     pub(crate) sinks: Vec<Destination>,
     /// For each sink of results, the number of stages before it and whether it only appends.
     pub(crate) writes: Vec<(usize, bool)>,
+    pub(crate) retractions: Retractions,
     /// These two steps take batches of `SetAside`.
     pub(crate) bad: Option<Box<dyn Step>>,
     pub(crate) late: Option<Box<dyn Step>>,
@@ -58,6 +63,22 @@ pub(crate) struct SourceSpec {
     /// Takes a batch of `Bytes`, keeps its order, and sets the times of the events that have their own.
     pub(crate) decode: Box<dyn Step>,
     pub(crate) timing: Timing,
+    /// It is there for the other side of a join.
+    pub(crate) side: Option<Arc<Side>>,
+}
+
+/// The way of some sources that passes the first stages by.
+pub(crate) struct Side {
+    pub(crate) steps: Vec<Box<dyn Step>>,
+    /// The stage that gets their events.
+    pub(crate) stage: usize,
+}
+
+/// What [`Graph::end_branch`] needs to know of where a branch begins.
+pub(crate) struct Fork {
+    stages: usize,
+    steps: usize,
+    retractions: Vec<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,6 +102,11 @@ pub(crate) struct Timing {
 }
 
 impl SourceSpec {
+    /// Returns the stage that gets its events.
+    pub(crate) fn first_stage(&self) -> usize {
+        self.side.as_ref().map_or(0, |side| side.stage)
+    }
+
     pub(crate) fn partition_name(&self, number: u32, count: u32) -> String {
         if count == 1 { self.input.name() } else { format!("{}/{number}", self.input.name()) }
     }
@@ -102,6 +128,7 @@ impl Graph {
             steps: vec![Vec::new()],
             sinks: Vec::new(),
             writes: Vec::new(),
+            retractions: Retractions::default(),
             bad: None,
             late: None,
             archive: None,
@@ -131,8 +158,38 @@ impl Graph {
     }
 
     pub(crate) fn add_stage(&mut self, stage: Box<dyn Keyed>) {
+        match stage.declaration() {
+            Some(_) => self.retractions.under_way.push(self.stages.len()),
+            None => self.retractions.end_at(stage.kind()),
+        }
         self.stages.push(stage);
         self.steps.push(Vec::new());
+    }
+
+    /// Lets the next stage also get the events of another definition, after the steps of that.
+    pub(crate) fn add_sources_of(&mut self, mut other: Self) {
+        if !other.stages.is_empty()
+            || !other.sinks.is_empty()
+            || other.settings() != Self::new().settings()
+        {
+            let mistake = "the other side of a join has no stage, sink or setting: put those on the first side";
+            self.mistakes.push(mistake.into());
+        }
+        let side = Arc::new(Side { steps: other.steps.swap_remove(0), stage: self.stages.len() });
+        let sources = other.sources.into_iter();
+        self.sources
+            .extend(sources.map(|source| SourceSpec { side: Some(side.clone()), ..source }));
+        self.output_from = self.output_from.max(other.output_from);
+        self.mistakes.extend(other.mistakes);
+        self.warnings.extend(other.warnings);
+    }
+
+    /// Returns the shape of some windows. If that is a mistake, another stands in until the definition is checked.
+    pub(crate) fn shape_or_mistake(&mut self, shape: Result<Shape, String>) -> Shape {
+        shape.unwrap_or_else(|mistake| {
+            self.mistakes.push(mistake);
+            Shape::Sessions(1)
+        })
     }
 
     /// Adds a step that replaces each `Vec<T>` by its items.
@@ -142,12 +199,17 @@ impl Graph {
     }
 
     /// Returns the place at which a branch begins, for [`end_branch`](Self::end_branch).
-    pub(crate) fn begin_branch(&self) -> (usize, usize) {
-        (self.stages.len(), self.steps[self.stages.len()].len())
+    pub(crate) fn begin_branch(&self) -> Fork {
+        let (stages, retractions) = (self.stages.len(), self.retractions.under_way.clone());
+        Fork { stages, steps: self.steps[stages].len(), retractions }
     }
 
     /// Removes and returns the steps since a place.
-    pub(crate) fn end_branch(&mut self, (stages, steps): (usize, usize)) -> Vec<Box<dyn Step>> {
+    pub(crate) fn end_branch(
+        &mut self,
+        Fork { stages, steps, retractions }: Fork,
+    ) -> Vec<Box<dyn Step>> {
+        self.retractions.under_way = retractions;
         if self.stages.len() != stages {
             self.mistakes
                 .push("a branch cannot have a keyed stage: put `by` before or after it".into());
@@ -163,12 +225,21 @@ impl Graph {
     }
 
     /// Whether a window of a stage is final once it has been sent by code that did not look at its revision. That
-    /// is so if the stage leads to sinks, and none of them could make use of a revision.
+    /// is so if the stage leads to sinks, and none of them could make use of a revision. A declared stage
+    /// sends each result once if anything after it cannot take a retraction.
     pub(crate) fn sends_once(&self, stage: usize) -> bool {
+        if self.stages[stage].declaration().is_some() {
+            return self.retractions.obstacle_after(stage).is_some();
+        }
         let later = || self.writes.iter().filter(|(stages, _)| *stages > stage);
         !self.lateness.is_stated
             && later().next().is_some()
             && later().all(|(_, only_appends)| *only_appends)
+    }
+
+    /// Returns for how long a stage takes late events.
+    pub(crate) fn lateness_of(&self, stage: usize) -> Millis {
+        if self.is_unrevised_window(stage) { 0 } else { self.lateness.span }
     }
 
     pub(crate) fn source_names(&self) -> Vec<String> {
@@ -221,6 +292,18 @@ impl Graph {
         if !(0.0..=1.0).contains(&self.bad_share) {
             return Err(format!("`bad_rows_max` is a share from 0 to 1, not {}", self.bad_share));
         }
+        if let Some(obstacle) = self.retractions.obstacle_after(0)
+            && self.lateness.is_stated
+            && self.lateness.span > 0
+            && (0..self.stages.len()).all(|stage| self.is_unrevised_window(stage))
+        {
+            return Err(format!(
+                "`lateness` has no effect, because {obstacle} cannot take a result back: put `changes()` before that, or write to PostgreSQL with `upsert`"
+            ));
+        }
+        if let Some(source) = self.sources.iter().find(|source| !source.input.has_positions()) {
+            return Err(format!("{} can only be the table of a `lookup`", source.input.name()));
+        }
         if self.deadline == Some(Duration::ZERO) {
             return Err("`deadline` must be positive".into());
         }
@@ -228,6 +311,17 @@ impl Graph {
             return Err(format!("`workers` must be from 1 to {WORKERS_MAX}"));
         }
         Ok(())
+    }
+
+    fn is_unrevised_window(&self, stage: usize) -> bool {
+        let reach = self.stages[stage].declaration().map(|declaration| declaration.reach);
+        matches!(reach, Some(Reach::Window(_))) && self.sends_once(stage)
+    }
+
+    /// Returns what holds for a stream as a whole.
+    fn settings(&self) -> impl PartialEq + use<> {
+        let limits = (self.bad_share, self.memory_bytes, self.deadline, self.lateness.is_stated);
+        (limits, self.workers_per_node, self.checkpoint_interval)
     }
 
     fn sink_names(&self) -> Vec<String> {

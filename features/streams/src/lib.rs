@@ -1,7 +1,9 @@
 //! Streams pass events in the order of their time through an actor for each key, and deliver each result once.
 //!
 //! - A [`Source`] reads Kafka, JetStream or files, and a [`Sink`] takes the results.
-//! - A [`StreamActor`] is the state of one key, with timers in event time.
+//! - [Windows](Stream::group_by), [joins](Stream::join) and [lookups](Stream::lookup) are declared, and the
+//!   stream keeps their state.
+//! - A [`StreamActor`] is the state of one key, with timers in event time, for what those cannot say.
 //! - A [`Stream`] chains them. [`Stream::run`] runs it over history, and [`Streams`] keeps it running on a
 //!   cluster.
 //!
@@ -21,6 +23,7 @@ mod batch;
 #[cfg(feature = "cli")]
 pub mod command;
 mod coordinator;
+mod declared;
 mod define;
 mod destination;
 mod error;
@@ -41,7 +44,9 @@ mod values;
 mod windows;
 
 pub use actor::{StreamActor, StreamContext};
-pub use define::{Effect, Sink, Source, Stream, compound_key};
+pub use define::{
+    Change, Effect, Grouped, Key, Ranked, Sink, Source, Stream, Windowed, compound_key,
+};
 #[cfg(feature = "kafka")]
 pub use define::{Kafka, KafkaRecord};
 pub use error::{StreamError, TryAgain};
@@ -49,4 +54,4 @@ pub use protocol::Rewind;
 pub use service::{Reading, StreamRef, Streams, StreamsBuilder, StreamsNode};
 pub use status::{PartitionStatus, SetAside, StageStatus, StreamState, StreamStatus};
 pub use time::{DAY, HOUR, MINUTE, Millis, SECOND};
-pub use windows::{Decayed, Merge, Session, Sliding, Stats, Tumbling, Window};
+pub use windows::{Count, Decayed, Merge, Session, Sliding, Stats, Tumbling, Window};

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 pub use mobula_connectors::RECORD_BYTES_MAX;
 
+use crate::time::{DAY, Millis};
+
 /// The maximum encoded size of the state of one key.
 pub const STATE_BYTES_MAX: usize = 64 << 20;
 /// The default for [`Stream::memory`](crate::Stream::memory).
@@ -43,6 +45,12 @@ pub const REPLACEABLE_RESULTS_WITH_LATENESS_MAX: usize = 262_144;
 pub const CALL_LOG_BYTES: usize = 32 << 20;
 /// The number of results of windows for which a worker knows through which filters and to which keys they went.
 pub const FOLLOWED_RESULTS_MAX: usize = 65_536;
+/// The maximum length of a declared window, and of the time within which a join pairs events.
+pub const WINDOW_LENGTH_MAX: Millis = 36_525 * DAY;
+/// The number of steps that a hopping window may be long.
+pub const HOPS_MAX: Millis = 10_080;
+/// How often a `lookup` that has events asks whether its table has changed.
+pub const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How many further timers the timers of a key may set after the end of the input.
 pub const TIMERS_AFTER_END_MAX: usize = 256;
 /// The least event time between two searches for expired keys.

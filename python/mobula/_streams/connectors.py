@@ -52,9 +52,17 @@ def jetstream(url: str, stream: str) -> Source:
     return _source(jetstream=_texts(url=url, stream=stream))
 
 
-def postgres(url: str, table: str) -> Sink:
-    """Inserts each result into a table once, with a column for each field."""
-    return Sink({"postgres": _texts(url=url, table=table)})
+def postgres(url: str, table: str, *, upsert: bool = False) -> Sink:
+    """Inserts each result into a table once, with a column for each field. It is also a table for `lookup`.
+
+    With `upsert`, a result replaces the row that has its primary key, and a retraction deletes that.
+    """
+    if not isinstance(upsert, bool):
+        raise TypeError(
+            '`upsert` is true or false: name other columns than the primary key with `.upsert("id")`'
+        )
+    sink = Sink({"postgres": _texts(url=url, table=table)})
+    return sink.option("primary_key", True) if upsert else sink
 
 
 def call(function: Callable[[list[Effect]], object]) -> Sink:

@@ -13,24 +13,73 @@ from .._runtime.options import parse_bytes
 from .._serving.replica import public_methods
 from . import running
 from .actors import check_class, declared_fields, keep_of, kind_of
+from .declared import Grouped, default_kind, field_names
 from .handles import StreamHandle, StreamStatus
 from .parts import Function, Getter, Part, function_part, getter_part
 from .sinks import Sink, sink_spec
 from .stage import Stage
 
 if TYPE_CHECKING:
-    from .sources import Place
+    from .sources import Place, Source
 
 
 class Stream:
     """The definition of a stream. Each method returns a new one, and nothing is read before it is run.
 
-    Its functions run again after a crash, so they must depend only on their event. An exception sets that
-    event aside as bad.
+    Its functions run again after a crash and for a retraction, so they must depend only on their event. An
+    exception sets that event aside as bad.
     """
 
     def __init__(self, source: dict[str, Any], calls: tuple[dict[str, Any], ...] = ()) -> None:
         self._source, self._calls = source, calls
+
+    def group_by(self, *fields: str, kind: str | None = None) -> Grouped:
+        """Gives each event the key that is in these fields, for windows or a top list.
+
+        Each is text or a whole number, and without any, all events are one group. The state is stored and
+        read under `kind`, which by default is made of the fields, as in `by-category-item` or `top-category`.
+
+            sales.group_by("shop").tumbling(timedelta(minutes=5)).aggregate(revenue=sum_of("amount"))
+        """
+        return Grouped(self, field_names("group_by", fields), kind)
+
+    def join(
+        self, other: Stream, *, on: str | tuple[str, ...], within: Duration, kind: str | None = None
+    ) -> Stream:
+        """Pairs each event with each of another stream that has the same key and is at most `within` away.
+
+        A pair has the fields of both and the later of their times. A field that both have, other than the
+        key, gets the ending `_right` for the other stream. An event without a partner has no result. The
+        other stream may have `map`, `filter` and the like, but no stage, sink or setting.
+
+            impressions.join(clicks, on="impression_id", within=timedelta(minutes=10))
+        """
+        if not isinstance(other, Stream):
+            raise TypeError(f"`join` takes a source or a stream, not a {type(other).__name__}")
+        fields = field_names("on", on)
+        join = {"other": other, "on": fields, "within": milliseconds(within, "within")}
+        return self._add(declared={"join": {"kind": kind or default_kind(self, "join", fields), **join}})
+
+    def lookup(self, table: Source | Sink, *, on: str | tuple[str, ...]) -> Stream:
+        """Adds the columns of the row of a table that has the same key, or `None` in each if there is none.
+
+        The table is a file or `postgres(url, table)`. Each node holds it in memory, and reloads it when it
+        changes. An event gets the row that is current when it is handled, whatever its own time is.
+
+            clicks.lookup(streams.csv("items.csv"), on="item")
+        """
+        source = table._as_source() if isinstance(table, Sink) else table
+        if not isinstance(source, Stream) or source._calls:
+            raise TypeError("the table of `lookup` is a source without steps, such as `csv(path)`")
+        return self._add(declared={"lookup": {"table": source, "on": field_names("on", on)}})
+
+    def changes(self) -> Stream:
+        """Makes ordinary events of the results of declared stages and of their retractions.
+
+        Each gets the field `retracted`. Any sink or actor can take those, so the stages before this revise
+        their results for late events.
+        """
+        return self._add(declared={"changes": None})
 
     def by(self, key: Getter | tuple[str, ...], cls: type) -> Stream:
         """Passes each event to the actor of its key, and continues with what the actors emit.
@@ -104,7 +153,8 @@ class Stream:
 
         By default that is an hour, but only for the latest 60 windows of a field of a key. Unless this is
         stated, a sink that only appends gets revisions only if the handler that closes the window looks at
-        `ctx.revision`.
+        `ctx.revision`. For declared windows it is an hour, and they are revised only if their results can be
+        retracted.
         """
         return self._add(lateness=milliseconds(lateness, "lateness"))
 

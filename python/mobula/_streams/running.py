@@ -16,6 +16,7 @@ from .._runtime.driver import current
 from .._runtime.env import Path
 from .._runtime.environment import Setup
 from .._serving import deployment
+from .aggregates import OwnAggregates
 from .errors import StreamError
 from .handles import StreamHandle, StreamStatus, ask, note_losses, note_warnings, status_of
 from .marks import start_marking
@@ -93,7 +94,9 @@ def _packed(name: str, source: dict[str, Any], calls: Calls, services: ExitStack
     declared.check_not_importing()
     Location.directory = ask("directory")
     definition, parts = numbered(_definition(name, source, calls, services))
-    annotations = annotations_in([part.args[0] for part in parts if part.runner is Stage], {})
+    stored = [part.args[0] for part in parts if part.runner is Stage]
+    stored += [cls for part in parts if part.runner is OwnAggregates for cls in part.args[0].values()]
+    annotations = annotations_in(stored, {})
     setup = Setup.for_this_host()._replace(variables=dict(os.environ))
     return definition, parcel.pack((parts, annotations), "the stream", setup)
 
@@ -102,7 +105,13 @@ def _definition(name: str, source: dict[str, Any], calls: Calls, services: ExitS
     """A script starts the `services` of its classes now. Those of an app are left to its workers."""
     source, calls = with_classes(source, calls)
     for index, call in enumerate(calls):
-        if "model" in call.get("ask", ()):
+        if join := call.get("declared", {}).get("join"):
+            other = _definition(f"{name}.{index}", join["other"]._source, join["other"]._calls, services)
+            calls[index] = {"declared": {"join": {**join, "other": other}}}
+        elif lookup := call.get("declared", {}).get("lookup"):
+            table, _ = with_classes(lookup["table"]._source, ())
+            calls[index] = {"declared": {"lookup": {**lookup, "table": table}}}
+        elif "model" in call.get("ask", ()):
             cls, options = call["ask"]["model"]
             options = {"name": f"{name}.{index}.{cls.__name__}", "listen": 0, **options}
             model = Part(Model, cls, options) if services is None else None

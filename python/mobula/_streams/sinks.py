@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import Any, Callable
+from typing import TYPE_CHECKING, Any, Callable
 
 from .parts import Getter, Part, function_part, getter_part
+
+if TYPE_CHECKING:
+    from .sources import Source
 
 
 @dataclass(frozen=True, repr=False)
@@ -34,6 +37,13 @@ class Sink:
     def option(self, name: str, value: str | float) -> Sink:
         """Sets an option of the connector, such as `security.protocol` for Kafka."""
         return replace(self, _options=(*self._options, option_pair(name, value)))
+
+    def _as_source(self) -> Source | None:
+        """A table in PostgreSQL is also what a lookup can read."""
+        from .sources import Source
+
+        calls = tuple({"option": it} for it in self._options)
+        return Source({"input": self._output, "calls": calls}) if "postgres" in self._output else None
 
 
 def option_pair(name: str, value: str | float) -> tuple[str, str]:

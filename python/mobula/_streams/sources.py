@@ -67,7 +67,7 @@ class Source(Stream):
         return self._set(sorted=None)
 
     def merge(self, other: Source) -> Source:
-        """Adds the events of another source. A join is an actor that receives both."""
+        """Adds the events of another source. To pair them up instead, use `join`."""
         return self._set(merge=_source(other))
 
     def then(self, time: float | str | datetime, live: Source) -> Source:

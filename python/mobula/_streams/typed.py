@@ -21,7 +21,7 @@ from .parts import Function, Part
 from .shapes import Description
 
 #: After these steps, the events are no longer those of the source.
-REPLACING = {"ask", "by", "flat_map", "map"}
+REPLACING = {"ask", "by", "declared", "flat_map", "map"}
 #: These have records of their own.
 DIVERTING = {"bad", "late"}
 CONSTRAINTS = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")

@@ -7,13 +7,18 @@ use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-pub(crate) type Fields<'a> = Vec<(Cow<'a, str>, &'a str)>;
+/// The name and the JSON of each field.
+pub type Fields<'a> = Vec<(Cow<'a, str>, &'a str)>;
 
 /// A string that is copied only if it has escapes.
 #[derive(Deserialize)]
 pub(crate) struct Text<'a>(#[serde(borrow)] pub(crate) Cow<'a, str>);
 
-pub(crate) fn fields(object: &str) -> serde_json::Result<Fields<'_>> {
+/// Returns the fields of an object in their order.
+///
+/// # Errors
+/// Fails unless the text is an object in JSON.
+pub fn fields(object: &str) -> serde_json::Result<Fields<'_>> {
     serde_json::Deserializer::from_str(object).deserialize_map(Collector)
 }
 

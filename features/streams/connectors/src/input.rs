@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 
-use crate::{Outcome, unknown_option};
+use crate::{Outcome, periods_of, unknown_option};
 
 /// The place after a record, in a notation of the connector's own. Journals store it.
 pub type Position = String;
@@ -41,6 +41,17 @@ pub trait Input: Send + Sync + 'static {
     /// Whether its readers come to [`Rest::Finished`].
     fn ends(&self) -> bool {
         false
+    }
+
+    /// Whether it can be read on from a position. Otherwise it is only a table for a lookup.
+    fn has_positions(&self) -> bool {
+        true
+    }
+
+    /// Returns a number that changes when a lookup should read it again, or `None` while it is being written.
+    /// By default that is once a minute. This may block its thread.
+    fn version(&self) -> Option<u64> {
+        Some(periods_of(Duration::from_secs(60)))
     }
 
     /// Whether its records come in batches with long pauses between them, as the files of a folder do.

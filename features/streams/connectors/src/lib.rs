@@ -8,7 +8,6 @@
 
 #[cfg(any(feature = "kafka", feature = "nats"))]
 mod broker;
-#[cfg(any(feature = "postgres", feature = "tables"))]
 mod fields;
 mod files;
 mod input;
@@ -24,6 +23,7 @@ mod sort;
 mod tables;
 mod time;
 
+pub use fields::{Fields, fields};
 pub use files::{FileOutput, LinesInput};
 pub use input::{Fetched, Input, Locator, Position, Reader, Record, Rest, replaced, why_replaced};
 #[cfg(feature = "nats")]
@@ -32,7 +32,7 @@ pub use jetstream::JetStreamInput;
 pub use kafka::{KafkaInput, KafkaOutput, KafkaRecord, KafkaTokens};
 pub use output::{BYTES_MARK, Item, Output, Writer};
 #[cfg(feature = "postgres")]
-pub use postgres::PostgresOutput;
+pub use postgres::{PostgresInput, PostgresOutput};
 pub use sort::Sorter;
 #[cfg(feature = "tables")]
 pub use tables::TableInput;
@@ -62,6 +62,12 @@ pub fn check_size(record: &[u8]) -> Result<(), String> {
 /// Returns the error for an option that a connector does not have.
 fn unknown_option(connector: &str, option: &str) -> String {
     format!("{connector} has no option {option:?}")
+}
+
+/// Returns a [version](Input::version) that changes after each period, for a source that cannot tell.
+fn periods_of(period: std::time::Duration) -> u64 {
+    let now = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    now.div_duration_f64(period) as u64
 }
 
 /// Parses the value of an option that is on or off.

@@ -85,4 +85,7 @@ pub struct Item {
     pub key: Option<Bytes>,
     /// The content, which is JSON unless the sink has another encoding.
     pub value: Bytes,
+    /// Whether it takes an earlier item with the same content back. Only a sink that
+    /// [replaces items](Output::replaces_items) gets such a one.
+    pub is_retraction: bool,
 }

@@ -118,9 +118,26 @@ impl Stamp {
         {
             (self.time, self.cause) = (self.time - 1, Cause::Closing(-stage));
         }
+        self.follow_from(origin);
+    }
+
+    /// Does the same, but leaves the event where it is in the order.
+    pub(crate) fn follow_from(&mut self, origin: Origin) {
         self.set_own_time(origin.end - 1);
         let trace = self.trace.get_or_insert_default();
         (trace.origin, trace.is_expected) = (Some(origin), false);
+    }
+
+    /// Makes it an event of this own time that follows from no window.
+    pub(crate) fn detach(&mut self, time: Millis) {
+        if time != self.own_time() {
+            self.set_own_time(time);
+        }
+        self.trace.iter_mut().for_each(|trace| trace.origin = None);
+    }
+
+    pub(crate) fn is_retraction(&self) -> bool {
+        self.origin().is_some_and(|origin| origin.is_retraction())
     }
 
     /// Lets the event and all that follows from it reach any sink, even if it is a revision.

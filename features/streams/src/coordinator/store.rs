@@ -1,13 +1,14 @@
 //! The history of a stream, in memory and in the journal.
 
 mod sources;
+mod stages;
 
 use mobula_durable::log::Log;
 
 pub(super) use self::sources::Starts;
 use super::warnings::Warnings;
 use crate::error::{Halt, Repair};
-use crate::format::{Checkpoint, Gap, History, Record, Rewound, Round, SHARDS, Section, Tick};
+use crate::format::{Checkpoint, History, Record, Rewound, Round, SHARDS, Section, Tick};
 use crate::graph::Graph;
 use crate::time::{Millis, NEVER, now};
 
@@ -44,22 +45,12 @@ impl Store {
         log.delete_parts(self.history.checkpoint.parts.end..i64::MAX);
         if self.history.last_round > 0 {
             self.check_sources(graph)?;
-            check_kinds(&self.history, graph)?;
-            note_new_stages(&mut self.history, graph);
+            self.check_stages(graph)?;
         }
-        self.history.kinds = graph.kinds();
+        self.meet_stages(graph);
         self.history.former_until.get_or_insert(self.history.last_round);
         self.meet_sources(name, graph).await?;
         self.save().await
-    }
-
-    /// Returns what the state of each stage lacks.
-    pub(super) fn gaps(&self, graph: &Graph) -> Vec<Gap> {
-        let gap_of = |kind: &String| {
-            let own = self.history.gaps.get(kind).copied().unwrap_or_default();
-            Gap { missed_until: own.missed_until.max(self.history.missed_until) }
-        };
-        graph.kinds().iter().map(gap_of).collect()
     }
 
     /// Returns the sections of a part that still count.
@@ -149,7 +140,7 @@ impl Store {
             totals: checkpoint.totals.clone(),
         };
         self.history.rounds.clear();
-        self.history.gaps.clear();
+        self.history.kinds.clear();
         self.history.identities.clear();
         self.history.parked.retain(|_, parked| parked.is_absent);
         (self.history.starts, self.history.missed_until) = (starts, missed_until);
@@ -165,28 +156,9 @@ impl Store {
     }
 }
 
-/// A stage that a deploy has added begins at the checkpoint.
-fn note_new_stages(history: &mut History, graph: &Graph) {
-    let missed_until = Some(history.checkpoint.tick.watermark).filter(|time| *time > NEVER);
-    for kind in graph.kinds().into_iter().filter(|kind| !history.kinds.contains(kind)) {
-        history.gaps.insert(kind, Gap { missed_until });
-    }
-}
-
 fn add_round(history: &mut History, round: Round) {
     history.last_round = round.tick.number;
     let sources = round.chunks.iter().map(|chunk| usize::from(chunk.partition.source) + 1);
     history.sources_read = sources.fold(history.sources_read, usize::max);
     history.rounds.push(round);
-}
-
-/// Refuses a definition that would lose state.
-fn check_kinds(history: &History, graph: &Graph) -> Result<(), Halt> {
-    match history.kinds.iter().find(|kind| graph.stage_of(kind).is_none()) {
-        Some(kind) => Err(Halt::Stuck {
-            reason: format!("it has state of the kind {kind}, but no such stage any more"),
-            repair: Some(Repair::ForgetKind(kind.clone())),
-        }),
-        None => Ok(()),
-    }
 }

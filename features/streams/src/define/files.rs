@@ -59,6 +59,13 @@ impl<T: Wire> Source<T> {
     pub fn csv(path: impl AsRef<Path>) -> Self {
         Self::new(mobula_connectors::TableInput::csv(path.as_ref())).sorted()
     }
+
+    /// Reads the rows of a table or a view for a [`lookup`](Self::lookup). It is a mistake anywhere else. The
+    /// [`option`](Self::option) `refresh` says after how many seconds it is read again (default 60).
+    #[cfg(feature = "postgres")]
+    pub fn postgres(url: &str, table: &str) -> Self {
+        Self::new(mobula_connectors::PostgresInput::new(url, table))
+    }
 }
 
 impl<T: Wire> Sink<T> {
@@ -88,7 +95,8 @@ impl<T: Wire> Sink<T> {
     }
 
     /// Updates the row that has the same values in these columns, if there is one. They need a unique index.
-    /// It is a mistake for other sinks than PostgreSQL.
+    /// The row of a result that a declared stage retracts is deleted. It is a mistake for other sinks than
+    /// PostgreSQL.
     ///
     /// # Examples
     /// ```
@@ -100,5 +108,12 @@ impl<T: Wire> Sink<T> {
     pub fn upsert(self, columns: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let columns: Vec<_> = columns.into_iter().map(|it| it.as_ref().to_owned()).collect();
         self.option("upsert", &columns.join(","))
+    }
+
+    /// Like [`upsert`](Self::upsert), with the columns of the table's primary key. The stream is stuck if the table
+    /// has none.
+    #[cfg(feature = "postgres")]
+    pub fn upsert_by_primary_key(self) -> Self {
+        self.option("primary_key", "true")
     }
 }

@@ -4,6 +4,7 @@ mod archives;
 #[cfg(any(feature = "kafka", feature = "nats"))]
 mod brokers;
 mod call;
+mod declared;
 mod files;
 #[cfg(feature = "kafka")]
 mod kafka;
@@ -12,6 +13,7 @@ mod source;
 mod stream;
 
 pub use self::call::Effect;
+pub use self::declared::{Change, Grouped, Key, Ranked, Windowed};
 #[cfg(feature = "kafka")]
 pub use self::kafka::{Kafka, KafkaRecord};
 pub use self::sink::Sink;

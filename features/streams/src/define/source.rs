@@ -89,7 +89,7 @@ impl<T: Wire> Source<T> {
         self
     }
 
-    /// Adds the events of another source. A join is an actor that receives both, as variants of one enum.
+    /// Adds the events of another source. To pair them up instead, use [`join`](Self::join).
     pub fn merge(mut self, other: Self) -> Self {
         if self.archive.is_some() || other.archive.is_some() {
             self.mistakes
@@ -160,6 +160,18 @@ impl<T: Wire> Source<T> {
         Self { origins: vec![origin], archive: None, mistakes: Vec::new() }
     }
 
+    /// Returns the sources of a table for a lookup, whose rows need no time and no order.
+    pub(crate) fn into_table(mut self) -> Graph {
+        self.leave_unsorted();
+        Stream::from(self).graph
+    }
+
+    pub(crate) fn leave_unsorted(&mut self) {
+        for origin in self.origins.iter_mut().filter(|it| it.layout == Layout::Unsorted) {
+            origin.layout = Layout::Log;
+        }
+    }
+
     fn set<V: Clone>(mut self, field: fn(&mut Origin<T>) -> &mut Option<V>, value: V) -> Self {
         set_on_sources(&mut self.origins, field, &value);
         self
@@ -181,6 +193,7 @@ impl<T: Wire> From<Source<T>> for Stream<T> {
                 layout: origin.layout,
                 decode,
                 timing,
+                side: None,
             });
         }
         graph.warnings.extend(untimed);

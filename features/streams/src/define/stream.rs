@@ -99,13 +99,14 @@ impl<T: Wire> Stream<T> {
     /// If the service answers other events but keeps failing for one, the stream is stuck and names it.
     #[cfg(feature = "serve")]
     pub fn ask<U: Wire, M: mobula_actors::Protocol>(
-        self,
+        mut self,
         service: &str,
         request: impl Fn(Vec<T>, mobula_actors::Reply<Vec<U>>) -> M + Send + Sync + 'static,
     ) -> Stream<U>
     where
         T: Clone + Sync,
     {
+        self.graph.retractions.end_at("`ask`");
         self.step(Box::new(Ask::new(Served::new(service, Box::new(request)))))
     }
 

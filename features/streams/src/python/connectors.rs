@@ -34,6 +34,8 @@ pub(super) enum InputSpec {
     Kafka(TopicSpec),
     #[cfg(feature = "nats")]
     Jetstream(String, String),
+    #[cfg(feature = "postgres")]
+    Postgres(String, String),
 }
 
 #[derive(Deserialize)]
@@ -87,6 +89,8 @@ impl InputSpec {
             Self::Kafka(topic) => Source::new(topic.input(code)),
             #[cfg(feature = "nats")]
             Self::Jetstream(url, stream) => Source::jetstream(url, stream),
+            #[cfg(feature = "postgres")]
+            Self::Postgres(url, table) => Source::postgres(url, table),
         }
     }
 }

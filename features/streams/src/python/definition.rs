@@ -7,12 +7,13 @@ use serde::Deserialize;
 
 use super::Json;
 use super::connectors::SinkSpec;
+use super::declared::DeclaredCall;
 use super::process::{Code, encode};
 use super::sources::SourceSpec;
 use super::stage::Class;
 use super::steps::{Getter, Purpose, Steps, Unskipped};
 use crate::define::Stream;
-use crate::graph::Graph;
+use crate::graph::{Fork, Graph};
 use crate::status::SetAside;
 use crate::steps::plain::{branch, each};
 use crate::steps::{Fields, Step};
@@ -35,6 +36,7 @@ enum StreamCall {
         fields: Fields,
         keep: Option<Millis>,
     },
+    Declared(DeclaredCall),
     Map(Getter),
     Filter(Getter),
     FlatMap(Getter),
@@ -64,7 +66,7 @@ impl Definition {
 
 impl StreamCall {
     /// `branches` has the places at which the unfinished ones begin.
-    fn apply(&self, graph: &mut Graph, branches: &mut Vec<(usize, usize)>, code: &Arc<Code>) {
+    fn apply(&self, graph: &mut Graph, branches: &mut Vec<Fork>, code: &Arc<Code>) {
         match self {
             Self::By { key, class, kind, fields, keep } => {
                 graph.add_step(key.step(Purpose::Key { kind: kind.clone() }, code));
@@ -77,6 +79,7 @@ impl StreamCall {
                     keep: *keep,
                 }));
             }
+            Self::Declared(call) => call.apply(graph, code),
             Self::Map(function) => graph.add_step(function.step(Purpose::Map, code)),
             Self::Filter(function) => graph.add_filter(function.step(Purpose::Filter, code)),
             Self::FlatMap(function) => {
@@ -90,7 +93,10 @@ impl StreamCall {
                 graph.add_step(branch::<Json>(steps.unwrap_or_default()));
             }
             #[cfg(all(feature = "serve", feature = "cli"))]
-            Self::Ask(target) => graph.add_step(target.step(code)),
+            Self::Ask(target) => {
+                graph.retractions.end_at("`ask`");
+                graph.add_step(target.step(code));
+            }
             Self::Write(sink) => {
                 let step = sink.attach(graph.output_from, graph, code);
                 graph.add_step(step);

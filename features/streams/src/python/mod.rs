@@ -6,6 +6,7 @@
 #[cfg(all(feature = "serve", feature = "cli"))]
 mod ask;
 mod connectors;
+mod declared;
 mod definition;
 mod fields;
 #[cfg(feature = "kafka")]

@@ -51,7 +51,18 @@ struct Decoder {
 impl SourceSpec {
     /// Returns the graph of a stream that has only these sources.
     pub(super) fn graph(&self, code: &Arc<Code>) -> Graph {
+        let (source, decoders) = self.build(code);
+        Self::decoded(source, decoders, code)
+    }
+
+    /// Like [`Source::into_table`].
+    pub(super) fn table(&self, code: &Arc<Code>) -> Graph {
         let (mut source, decoders) = self.build(code);
+        source.leave_unsorted();
+        Self::decoded(source, decoders, code)
+    }
+
+    fn decoded(mut source: Source<Json>, decoders: Vec<Decoder>, code: &Arc<Code>) -> Graph {
         // Python has checked that all sources have a type if one has.
         if decoders.iter().any(|decoder| decoder.typed.is_some()) {
             source.keep_values_of_tables();

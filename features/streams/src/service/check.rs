@@ -14,6 +14,9 @@ struct Outline {
     sources: Vec<String>,
     /// By kind. The types of states in Rust are compared like all stored types, and have no fields here.
     stages: BTreeMap<String, Option<Fields>>,
+    /// The declarations of the declared ones.
+    #[serde(default)]
+    declared: BTreeMap<String, String>,
 }
 
 pub(super) fn describe(stream: &str, graph: &Graph, program: &mut Description) {
@@ -25,7 +28,7 @@ pub(super) fn describe(stream: &str, graph: &Graph, program: &mut Description) {
 
 pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Vec<Finding> {
     let old = running.fact(&fact(stream)).and_then(|json| serde_json::from_str(json).ok());
-    let Some(Outline { sources, stages }) = old else { return Vec::new() };
+    let Some(Outline { sources, stages, declared }) = old else { return Vec::new() };
     let (new, mut findings) = (Outline::of(graph), Vec::new());
     let mut find = |effect, text: String| findings.push(Finding::new(effect, fact(stream), text));
     for source in sources.iter().filter(|source| !new.sources.contains(source)) {
@@ -40,9 +43,9 @@ pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Ve
         );
         find(Effect::Changed, text);
     }
-    for (kind, _) in
-        stages.iter().filter(|(kind, it)| it.is_some() && !new.stages.contains_key(*kind))
-    {
+    for (kind, _) in stages.iter().filter(|(kind, it)| {
+        (it.is_some() || declared.contains_key(*kind)) && !new.stages.contains_key(*kind)
+    }) {
         find(Effect::Lost, format!("it would be stuck until `accept` deletes the state of {kind}"));
     }
     for (kind, fields) in &new.stages {
@@ -53,6 +56,14 @@ pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Ve
                     "the stage {kind} begins empty, and a rollback then needs `accept`, which deletes its state"
                 ),
             ),
+            (Some(_), _) if declared.get(kind) != new.declared.get(kind) => {
+                let [former, present] = [&declared, &new.declared]
+                    .map(|it| it.get(kind).map_or("handlers", String::as_str));
+                let text = format!(
+                    "{kind} had {former} and has {present}, so it would be stuck until `accept` deletes its state"
+                );
+                find(Effect::Lost, text);
+            }
             (Some(Some(old)), Some(new)) => compare(kind, old, new, &mut find),
             (Some(None), None) => {}
             (Some(_), _) => {
@@ -120,7 +131,15 @@ fn may_hold(its_type: &str, former: &str) -> bool {
 impl Outline {
     fn of(graph: &Graph) -> Self {
         let stages = graph.stages.iter().map(|it| (it.kind().to_owned(), it.declared_fields()));
-        Self { sources: graph.source_names(), stages: stages.collect() }
+        let declared = graph
+            .stages
+            .iter()
+            .filter_map(|it| Some((it.kind().to_owned(), it.declaration()?.text.clone())));
+        Self {
+            sources: graph.source_names(),
+            stages: stages.collect(),
+            declared: declared.collect(),
+        }
     }
 }
 

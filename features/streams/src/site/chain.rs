@@ -12,7 +12,7 @@ use crate::format::{Section, Tick};
 use crate::limits::BAD_RECORDS_KEPT;
 use crate::status::SetAside;
 use crate::steps::passages::Passages;
-use crate::steps::{Holdings, Refusal, Scope};
+use crate::steps::{Holdings, Refusal, Scope, Step};
 use crate::time::NEVER;
 
 pub(super) struct Chain {
@@ -66,8 +66,20 @@ impl Chain {
         tick: Tick,
         events: Option<Batch>,
     ) -> Result<(), Halt> {
+        let graph = self.post.graph.clone();
+        self.pass_through(&graph.steps[next], next, tick, events).await
+    }
+
+    /// Does the same with other steps.
+    pub(super) async fn pass_through(
+        &mut self,
+        steps: &[Box<dyn Step>],
+        next: usize,
+        tick: Tick,
+        events: Option<Batch>,
+    ) -> Result<(), Halt> {
         let events = match events {
-            Some(events) => Some(self.run_steps(next, events).await?),
+            Some(events) => Some(self.run_steps(steps, next, events).await?),
             None => None,
         };
         let Post { graph, plan, site, .. } = &*self.post;
@@ -111,13 +123,18 @@ impl Chain {
         Ok(())
     }
 
-    async fn run_steps(&mut self, next: usize, mut events: Batch) -> Result<Batch, Halt> {
+    async fn run_steps(
+        &mut self,
+        steps: &[Box<dyn Step>],
+        next: usize,
+        mut events: Batch,
+    ) -> Result<Batch, Halt> {
         let graph = &self.post.graph;
         // History has built all state by now, so no model has to score it.
         if next == graph.stages.len() && graph.output_from.max(self.scope.quiet_until) != NEVER {
             events.review(&mut |stamp| self.scope.is_output(stamp, graph.output_from));
         }
-        for step in &graph.steps[next] {
+        for step in steps {
             let began = Instant::now();
             events = step.run(events, &mut self.scope).await?;
             self.busy.extend(step.name().map(|name| (name, began.elapsed())));

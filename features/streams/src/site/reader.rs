@@ -188,7 +188,10 @@ impl StreamReader {
             scope.outputs[sink] = Some(Box::new(lines.collect::<Events<_>>()));
         }
         self.passed.push_back((tick.number, records));
-        self.chain.pass_on(0, tick, events).await?;
+        match self.chain.post.graph.sources[self.source].side.clone() {
+            Some(side) => self.chain.pass_through(&side.steps, side.stage, tick, events).await?,
+            None => self.chain.pass_on(0, tick, events).await?,
+        }
         let sections = tick.checkpoint.map(|_| self.save()).unwrap_or_default();
         let busy = take(&mut self.busy) + self.last_round.elapsed();
         self.chain

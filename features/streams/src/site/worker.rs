@@ -36,7 +36,7 @@ impl Actor for StreamWorker {
     async fn start((post, number): Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
         let shares = post.graph.stages.iter().enumerate().map(|(number, stage)| Share {
             kind: stage.kind().to_owned(),
-            stage: stage.start(number, post.graph.lateness.span),
+            stage: stage.start(number, post.graph.lateness_of(number)),
             watermark: post.plan.watermark,
             inbox: HashMap::new(),
         });
@@ -95,7 +95,9 @@ impl StreamWorker {
         let received = inbox.entry(tick.number).or_default();
         received
             .push(events.unpack((kind, Place::Step), |bytes| graph.stages[stage].decode(bytes))?);
-        let senders = if stage == 0 { plan.readers.len() } else { plan.workers.len() };
+        let readers =
+            plan.readers.iter().filter(|it| graph.sources[it.source].first_stage() == stage);
+        let senders = readers.count() + if stage == 0 { 0 } else { plan.workers.len() };
         if received.len() < senders {
             return Ok(None);
         }

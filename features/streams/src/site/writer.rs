@@ -175,7 +175,8 @@ impl Load {
         match (sink, self.batches.last_mut()) {
             (Destination::Connector(_), _) => {
                 for Event { stamp, value: Encoded(key, value) } in typed(results) {
-                    self.items.push(Item { time: stamp.own_time(), key, value });
+                    let (time, is_retraction) = (stamp.own_time(), stamp.is_retraction());
+                    self.items.push(Item { time, key, value, is_retraction });
                     self.stamps.push(stamp);
                 }
             }

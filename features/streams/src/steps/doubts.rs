@@ -18,12 +18,21 @@ pub(crate) enum Doubt {
     PartialWindow,
     OutOfOrder,
     UnsplitSession,
+    BeyondLateness,
+    SentOnce,
 }
 
 impl Doubt {
     /// Whether it counts in the total `left_out`.
     pub(crate) fn leaves_out(self) -> bool {
-        matches!(self, Self::LeftOut | Self::WithheldRevision | Self::PartialWindow)
+        matches!(
+            self,
+            Self::LeftOut
+                | Self::WithheldRevision
+                | Self::PartialWindow
+                | Self::BeyondLateness
+                | Self::SentOnce
+        )
     }
 
     /// Returns the warning about the stage of this kind or the sink of this name, with the remedy.
@@ -63,7 +72,13 @@ impl Doubt {
                 "has emitted results for late events after later ones of their keys, so those results differ from the ones in the order of time: raise `disorder` or `idle_after`, look at `ctx.is_late` in `handle`, or divert late events with `late`"
             }
             Self::UnsplitSession => {
-                "has a `Session` of results that a revision has moved, and which may therefore be too long: declare both windows with `group_by` and `window`, whose sessions split again"
+                "has a `Session` of results that a revision has moved, and which may therefore be too long: declare both windows with `group_by` and `sessions`, whose sessions split again"
+            }
+            Self::BeyondLateness => {
+                "has left events out that came after the lateness had passed: raise `lateness` or `disorder`"
+            }
+            Self::SentOnce => {
+                "has left late events out, because it sends each result once: raise `disorder`, or let it retract results, for which `lateness` must not be 0, and only declared stages, PostgreSQL with `upsert`, or `changes()` may follow it"
             }
         };
         format!("{kind} {what}")

@@ -73,7 +73,7 @@ pub(crate) fn split<T: Wire>(
         let key = catch_panic(|| key_of(&event.value));
         match key.and_then(|key| check_key(&key).map(|()| key)) {
             Ok(key) => {
-                if let Some(origin) = event.stamp.origin() {
+                if let Some(origin) = event.stamp.origin().filter(|it| !it.is_declared()) {
                     results.push((origin, Some(hash(key.bytes()))));
                 }
                 shares[owner(shard_of(&key), workers)].push_back(event);
@@ -103,6 +103,10 @@ impl StageName {
             kind: kind.to_owned(),
             calls: RandomState::new().hash_one(number) / 2,
         }
+    }
+
+    pub(crate) fn kind(&self) -> &str {
+        &self.kind
     }
 
     pub(crate) fn timer(&self, time: Millis, key: &str) -> Stamp {

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::doubts::Doubt;
 pub(crate) use self::scope::{Refusal, Remark, Scope};
 use crate::batch::{Batch, Unsendable};
+use crate::declared::Declaration;
 use crate::error::{Halt, Work};
 use crate::format::{Shards, Tick};
 use crate::time::Millis;
@@ -45,6 +46,10 @@ pub(crate) trait Keyed: Send + Sync {
     fn describe(&self, _subject: &str, _program: &mut Description) {}
     /// Returns the fields of a state in Python.
     fn declared_fields(&self) -> Option<Fields> {
+        None
+    }
+    /// Returns what the program has said about it, unless it has handlers.
+    fn declaration(&self) -> Option<&Declaration> {
         None
     }
     /// Divides its input among the workers, and sets events with an invalid key aside.

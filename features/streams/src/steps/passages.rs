@@ -1,7 +1,7 @@
 //! Notices a revision that does not get to where its earlier result has gone, and so replaces nothing there.
 //!
 //! A step cannot take that result back, because it no longer has it. It remembers only where the latest results
-//! of windows have gone: through a filter, or to a key.
+//! of windows have gone: through a filter, or to a key. Declared stages need none of this, since they retract.
 //!
 //! - **PW-1** A dropped revision is reported, unless its earlier result is known to have been dropped too.
 
@@ -117,7 +117,7 @@ impl Passages {
 fn results_in(batch: &mut Batch, to: Option<u64>) -> Vec<(Origin, Option<u64>)> {
     let mut results = Vec::new();
     batch.review(&mut |stamp| {
-        results.extend(stamp.origin().map(|origin| (origin, to)));
+        results.extend(stamp.origin().filter(|it| !it.is_declared()).map(|origin| (origin, to)));
         true
     });
     results

@@ -14,5 +14,5 @@ pub use self::closing::{Session, Tumbling, Window};
 pub use self::decayed::Decayed;
 pub(crate) use self::setting::{Findings, Lateness, Origin, Setting};
 pub use self::sliding::Sliding;
-pub use self::stats::{Merge, Stats};
+pub use self::stats::{Count, Merge, Stats};
 pub(crate) use self::survey::{Survey, having_missed, survey};

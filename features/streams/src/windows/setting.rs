@@ -4,6 +4,7 @@
 //! Outside a handler, the defaults apply.
 
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
@@ -35,7 +36,8 @@ pub(crate) struct Origin {
     pub(crate) start: Millis,
     pub(crate) end: Millis,
     pub(crate) revision: u32,
-    /// The results of one call of `wake` do not replace each other.
+    /// The results of one call of `wake` do not replace each other. A declared stage has 0 here, or
+    /// [`RETRACTION`].
     pub(crate) call: u64,
 }
 
@@ -127,8 +129,28 @@ impl Default for Lateness {
     }
 }
 
+/// In place of the number of a call, this makes an event a revision that only takes its result back.
+const RETRACTION: u64 = u64::MAX;
+
 impl Origin {
-    pub(super) fn replaces(&self, earlier: &Self) -> bool {
+    /// Returns that of a result of a declared stage, which replaces nothing by itself.
+    pub(crate) fn of_declared(source: u64, Range { start, end }: Range<Millis>) -> Self {
+        Self { source, start, end, revision: 0, call: 0 }
+    }
+
+    pub(crate) fn retracted(self) -> Self {
+        Self { revision: 1, call: RETRACTION, ..self }
+    }
+
+    pub(crate) fn is_retraction(&self) -> bool {
+        self.call == RETRACTION
+    }
+
+    pub(crate) fn is_declared(&self) -> bool {
+        self.call == 0 || self.is_retraction()
+    }
+
+    pub(crate) fn replaces(&self, earlier: &Self) -> bool {
         self.source == earlier.source
             && self.revision > 0
             && self.call != earlier.call

@@ -1,5 +1,6 @@
 //! What windows hold.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::de::value::MapAccessDeserializer;
@@ -8,6 +9,8 @@ use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A summary that a window can hold in place of [`Stats`]. Its default is the summary of no values.
+///
+/// A [`Count`], a `BTreeSet` and a tuple of up to four summaries are summaries too.
 ///
 /// # Examples
 /// ```
@@ -32,6 +35,33 @@ pub trait Merge: Default {
     /// Adds the summary of later values to this one.
     fn merge(&mut self, later: &Self);
 }
+
+/// A number of events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Count(pub u64);
+
+impl Merge for Count {
+    fn merge(&mut self, later: &Self) {
+        self.0 = self.0.saturating_add(later.0);
+    }
+}
+
+impl<T: Clone + Ord> Merge for BTreeSet<T> {
+    fn merge(&mut self, later: &Self) {
+        self.extend(later.iter().cloned());
+    }
+}
+
+macro_rules! merge_tuples {
+    ($(($($part:ident $index:tt),*)),*) => {$(
+        impl<$($part: Merge),*> Merge for ($($part,)*) {
+            fn merge(&mut self, later: &Self) {
+                $(self.$index.merge(&later.$index);)*
+            }
+        }
+    )*};
+}
+merge_tuples!((A 0, B 1), (A 0, B 1, C 2), (A 0, B 1, C 2, D 3));
 
 /// The count, sum and extremes of some numbers. Without any, all four are 0.
 ///

@@ -11,7 +11,7 @@ use crate::kafka::Topic;
 use crate::{read, texts};
 
 fn item(value: impl Into<Bytes>) -> Item {
-    Item { time: 1_000, key: None, value: value.into() }
+    Item { time: 1_000, key: None, value: value.into(), is_retraction: false }
 }
 
 /// Returns a sink whose transactions take no further items after 250 ms.

@@ -41,7 +41,10 @@ async fn readers_and_writers_renew_their_tokens() {
         reader.fetch(0, 1).await.is_ok() && has_renewed("reader") && has_renewed("writer")
     })
     .await;
-    writer.write(1, &[Item { time: 0, key: None, value: "a".into() }]).await.unwrap();
+    writer
+        .write(1, &[Item { time: 0, key: None, value: "a".into(), is_retraction: false }])
+        .await
+        .unwrap();
     assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["a"]);
 }
 

@@ -8,15 +8,17 @@ mod source;
 #[cfg(feature = "tables")]
 mod widening;
 
-use std::fs::Metadata;
+use std::fs::{self, Metadata};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use mobula_actors::Fault;
 
 pub use self::sink::FileOutput;
 pub use self::source::LinesInput;
+use crate::periods_of;
 
 /// Returns a function that names the path in an error, which is permanent if waiting will not help.
 pub(crate) fn failed(path: &Path) -> impl Fn(io::Error) -> Fault {
@@ -48,6 +50,25 @@ fn require_local(path: &Path) -> Result<(), Fault> {
         return Err(Fault::permanent("this is no path: name one on a local or mounted disk"));
     }
     Ok(())
+}
+
+/// Implements [`Input::version`](crate::Input::version) for a file or a folder. One that has changed within the
+/// last second may not be complete. What is neither, such as a pattern, is read again once a minute.
+pub(crate) fn content_version(path: &Path) -> Option<u64> {
+    let Ok(own) = fs::metadata(path) else { return Some(periods_of(Duration::from_secs(60))) };
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    let all = entries.filter_map(|entry| fs::metadata(entry.path()).ok()).chain([own]);
+    let mut sum = 0_u64;
+    for metadata in all {
+        if metadata.modified().is_ok_and(|time| time.elapsed().is_ok_and(|age| age.as_secs() == 0))
+        {
+            return None;
+        }
+        let mut hasher = DefaultHasher::new();
+        (version(&metadata), metadata.len()).hash(&mut hasher);
+        sum = sum.wrapping_add(hasher.finish());
+    }
+    Some(sum)
 }
 
 /// Returns the inode of a file and the time of its last change, both of which survive renaming.

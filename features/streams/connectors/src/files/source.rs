@@ -111,6 +111,10 @@ impl Input for LinesInput {
         !self.follows
     }
 
+    fn version(&self) -> Option<u64> {
+        super::content_version(&self.path)
+    }
+
     fn comes_in_batches(&self) -> bool {
         self.follows && self.path.is_dir()
     }

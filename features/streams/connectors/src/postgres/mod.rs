@@ -1,6 +1,7 @@
 //! A table in PostgreSQL as a sink. One transaction holds the rows and the number of their round.
 
 mod session;
+mod source;
 mod table;
 mod values;
 
@@ -12,9 +13,10 @@ use futures::stream::FuturesOrdered;
 use mobula_actors::Fault;
 
 use self::session::{Session, Verdict};
-use self::table::{COLUMNS, PostgresTable};
+pub use self::source::PostgresInput;
+use self::table::{COLUMNS, Key, PostgresTable};
 use self::values::TextInBytea;
-use crate::{Item, Outcome, Output, Writer, unknown_option};
+use crate::{Item, Outcome, Output, Writer, flag, unknown_option};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
 /// So many statements are sent without waiting for an answer.
@@ -32,7 +34,7 @@ pub struct PostgresOutput {
     url: String,
     table: String,
     /// The columns by which rows are upserted. Without any, they are inserted.
-    key: Vec<String>,
+    key: Option<Key>,
     /// What the option `bytea` says, if it is stated.
     bytea: Option<TextInBytea>,
     timeout: Duration,
@@ -62,22 +64,24 @@ enum Checks {
 impl PostgresOutput {
     /// Describes the sink. The table is spelled as in SQL.
     pub fn new(url: &str, table: &str) -> Self {
-        let (key, bytea) = (Vec::new(), None);
+        let (key, bytea) = (None, None);
         Self { url: url.into(), table: table.into(), key, bytea, timeout: TIMEOUT_DEFAULT }
     }
 }
 
 impl Output for PostgresOutput {
     fn name(&self) -> String {
-        // With swapped arguments, this is the URL and may have a password.
-        let is_url = self.table.contains("://") || self.table.contains("password=");
-        format!("postgres:{}", if is_url { "?" } else { &self.table })
+        connector_name(&self.table)
     }
 
     fn set(&mut self, option: &str, value: &str) -> Result<(), String> {
         match option {
             "upsert" if value.is_empty() => return Err("`upsert` needs a column".into()),
-            "upsert" => self.key = value.split(',').map(|it| it.trim().to_owned()).collect(),
+            "upsert" => {
+                self.key =
+                    Some(Key::Columns(value.split(',').map(|it| it.trim().to_owned()).collect()))
+            }
+            "primary_key" => self.key = flag(option, value)?.then_some(Key::Primary),
             "bytea" => {
                 self.bytea = match value {
                     "text" => Some(TextInBytea::Text),
@@ -89,19 +93,14 @@ impl Output for PostgresOutput {
                     }
                 };
             }
-            "timeout" => {
-                let seconds = value.parse().ok().filter(|it| (0.1..=86_400.0).contains(it));
-                self.timeout = seconds.map(Duration::from_secs_f64).ok_or_else(|| {
-                    format!("the option `timeout` is from 0.1 to 86400 seconds, not {value:?}")
-                })?;
-            }
+            "timeout" => self.timeout = seconds(option, value)?,
             _ => return Err(unknown_option(&self.name(), option)),
         }
         Ok(())
     }
 
     fn replaces_items(&self) -> bool {
-        !self.key.is_empty()
+        self.key.is_some()
     }
 
     fn open<'a>(&'a self, stream: &'a str) -> Outcome<'a, Box<dyn Writer>> {
@@ -110,7 +109,7 @@ impl Output for PostgresOutput {
             session.begin().await?;
             let columns = session.query(COLUMNS, &[&self.table]).await?;
             let bytea = self.bytea.unwrap_or(TextInBytea::Text);
-            let table = PostgresTable::new(&columns, &self.key, bytea)?;
+            let table = PostgresTable::new(&columns, self.key.as_ref(), bytea)?;
             let looks_for_base64 = self.bytea.is_none() && table.holds_bytes();
             session.create_progress().await?;
             let claimed = session.query(CLAIM, &[stream, &self.table]).await?;
@@ -190,15 +189,16 @@ impl PostgresWriter {
     }
 
     async fn insert(&self, items: &[Item]) -> Result<Verdict, Fault> {
-        let inserts = match self.table.inserts(items) {
-            Ok(inserts) => inserts,
+        let statements = match self.table.statements(items) {
+            Ok(statements) => statements,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        for inserts in inserts.chunks(PIPELINED_MAX) {
+        for statements in statements.chunks(PIPELINED_MAX) {
             let mut answers = FuturesOrdered::new();
-            for insert in inserts {
-                answers
-                    .push_back(async { self.session.change(&insert.sql, &[&insert.rows]).await });
+            for statement in statements {
+                answers.push_back(async {
+                    self.session.change(&statement.sql, &[&statement.rows]).await
+                });
             }
             // The statements after a failed one fail too, so the answers must be taken in order.
             while let Some(verdict) = answers.try_next().await? {
@@ -249,4 +249,17 @@ impl PostgresWriter {
         session.query("ROLLBACK", &[]).await?;
         Ok(found)
     }
+}
+
+fn connector_name(table: &str) -> String {
+    // With swapped arguments, this is the URL and may have a password.
+    let is_url = table.contains("://") || table.contains("password=");
+    format!("postgres:{}", if is_url { "?" } else { table })
+}
+
+fn seconds(option: &str, value: &str) -> Result<Duration, String> {
+    let seconds = value.parse().ok().filter(|it| (0.1..=86_400.0).contains(it));
+    seconds
+        .map(Duration::from_secs_f64)
+        .ok_or_else(|| format!("the option `{option}` is from 0.1 to 86400 seconds, not {value:?}"))
 }

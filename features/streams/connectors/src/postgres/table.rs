@@ -1,6 +1,7 @@
-//! The statements that put JSON objects into the columns of a table.
+//! The statements that put JSON objects into the columns of a table, and delete them again.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -12,13 +13,14 @@ use crate::fields::{Fields, fields};
 use crate::{BYTES_MARK, Item};
 
 /// The size of the rows from which a further statement is begun.
-const INSERT_BYTES: usize = 256 << 10;
+const STATEMENT_BYTES: usize = 256 << 10;
 
 /// The server quotes all names, so that none of the user's text becomes SQL. Domains and arrays may be
 /// stacked in any order above the type of the values.
 pub(super) const COLUMNS: &str =
     "SELECT attrelid::regclass::text, attname::text, quote_ident(attname),
-        format_type(atttypid, atttypmod), base.name, base.is_array
+        format_type(atttypid, atttypmod), base.name, base.is_array,
+        EXISTS (SELECT FROM pg_constraint WHERE conrelid = attrelid AND contype = 'p' AND attnum = ANY (conkey))
     FROM pg_attribute, LATERAL (
         WITH RECURSIVE layer (id, is_array) AS (
             SELECT atttypid, false
@@ -29,6 +31,16 @@ pub(super) const COLUMNS: &str =
         WHERE typtype <> 'd' AND typcategory <> 'A') AS base
     WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
+/// The fields in which the results of declared windows in Python say which window they are of.
+const WINDOW_FIELDS: [&str; 2] = ["window_start", "window_end"];
+
+/// The columns by which rows are upserted.
+#[derive(Clone)]
+pub(super) enum Key {
+    Columns(Vec<String>),
+    Primary,
+}
+
 #[derive(Default)]
 pub(super) struct PostgresTable {
     quoted: String,
@@ -38,6 +50,7 @@ pub(super) struct PostgresTable {
 struct Column {
     name: String,
     quoted: String,
+    sql_type: String,
     /// The type as which its field is read, and the expression that makes its value of that.
     read_as: String,
     value: String,
@@ -46,14 +59,14 @@ struct Column {
 }
 
 /// A statement with its parameter, which is a JSON array.
-pub(super) struct Insert {
+pub(super) struct Statement {
     pub(super) sql: String,
     pub(super) rows: String,
 }
 
 impl PostgresTable {
     /// Takes the result of [`COLUMNS`].
-    pub(super) fn new(rows: &[Row], key: &[String], bytea: TextInBytea) -> Result<Self, Fault> {
+    pub(super) fn new(rows: &[Row], key: Option<&Key>, bytea: TextInBytea) -> Result<Self, Fault> {
         let mut table = Self::default();
         for row in rows {
             table.quoted = row.try_get(0)?;
@@ -65,34 +78,52 @@ impl PostgresTable {
             };
             let (read_as, value) = kind.reading(&format!("item.{quoted}"), bytea);
             table.columns.push(Column {
-                is_key: key.contains(&name),
+                is_key: match key {
+                    Some(Key::Columns(names)) => names.contains(&name),
+                    Some(Key::Primary) => row.try_get(6)?,
+                    None => false,
+                },
                 holds_bytes: kind.base == "bytea",
+                sql_type: kind.sql.to_owned(),
                 name,
                 quoted,
                 read_as,
                 value,
             });
         }
-        key.iter().try_for_each(|name| table.require(name, "correct `upsert`"))?;
+        match key {
+            Some(Key::Columns(names)) => {
+                names.iter().try_for_each(|name| table.require(name, "correct `upsert`"))?
+            }
+            Some(Key::Primary) if table.key().next().is_none() => {
+                return Err(Fault::permanent(
+                    "it has no primary key: add one, or name the columns of `upsert`",
+                ));
+            }
+            _ => {}
+        }
         Ok(table)
     }
 
-    /// Consecutive items with the same fields share a statement, which leaves the other columns alone.
-    pub(super) fn inserts(&self, items: &[Item]) -> Result<Vec<Insert>, Fault> {
-        let (mut inserts, mut previous) = (Vec::<Insert>::new(), Fields::new());
-        for item in items {
-            let json = str::from_utf8(&item.value)?;
-            let fields = self.fields_of(json)?;
+    /// Consecutive items with the same fields share a statement, which leaves the other columns alone. So do
+    /// consecutive retractions.
+    pub(super) fn statements(&self, items: &[Item]) -> Result<Vec<Statement>, Fault> {
+        let (mut statements, mut previous) = (Vec::<Statement>::new(), (false, Fields::new()));
+        for (Item { is_retraction, .. }, json, fields) in self.rows_of(items)? {
             let json = &*self.without_marks(json, &fields);
-            let is_alike = fields.iter().map(|it| &it.0).eq(previous.iter().map(|it| &it.0));
-            match inserts.last_mut().filter(|it| is_alike && it.rows.len() < INSERT_BYTES) {
-                Some(insert) => insert.rows.extend([",", json]),
-                None => inserts.push(Insert { sql: self.sql(&fields)?, rows: format!("[{json}") }),
+            let is_alike = *is_retraction == previous.0
+                && fields.iter().map(|it| &it.0).eq(previous.1.iter().map(|it| &it.0));
+            match statements.last_mut().filter(|it| is_alike && it.rows.len() < STATEMENT_BYTES) {
+                Some(statement) => statement.rows.extend([",", json]),
+                None => {
+                    let sql = if *is_retraction { self.delete() } else { self.insert(&fields)? };
+                    statements.push(Statement { sql, rows: format!("[{json}") });
+                }
             }
-            previous = fields;
+            previous = (*is_retraction, fields);
         }
-        inserts.iter_mut().for_each(|insert| insert.rows.push(']'));
-        Ok(inserts)
+        statements.iter_mut().for_each(|statement| statement.rows.push(']'));
+        Ok(statements)
     }
 
     pub(super) fn holds_bytes(&self) -> bool {
@@ -113,6 +144,59 @@ impl PostgresTable {
 
     fn column_of_bytes(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|column| column.holds_bytes && column.name == name)
+    }
+
+    fn key(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter().filter(|column| column.is_key)
+    }
+
+    /// Returns the items with their fields. A retraction is left out if a later item has its key, so that the row
+    /// is updated and keeps its other columns.
+    fn rows_of<'a>(
+        &self,
+        items: &'a [Item],
+    ) -> Result<Vec<(&'a Item, &'a str, Fields<'a>)>, Fault> {
+        let (mut rows, mut later_keys) = (Vec::new(), HashSet::new());
+        let has_retractions = items.iter().any(|item| item.is_retraction);
+        for item in items.iter().rev() {
+            let json = str::from_utf8(&item.value)?;
+            let fields = self.fields_of(json)?;
+            if item.is_retraction {
+                self.check_key_has_window(&fields)?;
+            }
+            let is_last_of_key = has_retractions && {
+                let key = fields.iter().filter(|it| self.key().any(|column| column.name == it.0));
+                later_keys.insert(key.map(|it| it.1).collect::<Vec<_>>())
+            };
+            if is_last_of_key || !item.is_retraction {
+                rows.push((item, json, fields));
+            }
+        }
+        rows.reverse();
+        Ok(rows)
+    }
+
+    /// In a table that has only the latest window of each key, a late event would put an older one there.
+    fn check_key_has_window(&self, fields: &Fields<'_>) -> Result<(), Fault> {
+        let has_window = fields.iter().any(|it| WINDOW_FIELDS.contains(&&*it.0));
+        if has_window && !self.key().any(|column| WINDOW_FIELDS.contains(&&*column.name)) {
+            return Err(Fault::permanent(
+                "a late event revises a window, but the key of `upsert` does not say which: add `window_start` to it, or state a `lateness` of 0",
+            ));
+        }
+        Ok(())
+    }
+
+    fn delete(&self) -> String {
+        let list =
+            |part: fn(&Column) -> String| self.key().map(part).collect::<Vec<_>>().join(", ");
+        let (names, types) =
+            (list(|it| it.quoted.clone()), list(|it| format!("{} {}", it.quoted, it.read_as)));
+        let values = list(|it| format!("({})::{}", it.value, it.sql_type));
+        format!(
+            "DELETE FROM {} WHERE ({names}) IN (SELECT {values} FROM json_to_recordset($1::json) AS item ({types}))",
+            self.quoted
+        )
     }
 
     fn fields_of<'a>(&self, json: &'a str) -> Result<Fields<'a>, Fault> {
@@ -159,7 +243,7 @@ impl PostgresTable {
         )))
     }
 
-    fn sql(&self, fields: &Fields<'_>) -> Result<String, Fault> {
+    fn insert(&self, fields: &Fields<'_>) -> Result<String, Fault> {
         fields.iter().try_for_each(|it| self.require(&it.0, "remove that field with `map`"))?;
         let table = &self.quoted;
         if fields.is_empty() {

@@ -1,7 +1,7 @@
 //! The rows of a data pipeline as records.
 
 use std::collections::VecDeque;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mobula_actors::Fault;
@@ -24,6 +24,7 @@ const UNREADABLE: u64 = 1 << 62;
 #[derive(Debug)]
 pub struct TableInput {
     name: String,
+    path: PathBuf,
     is_csv: bool,
     form: Form,
     pipeline: Pipeline,
@@ -51,13 +52,20 @@ impl TableInput {
     /// Describes the Parquet files that a path or a pattern names.
     pub fn parquet(path: &Path) -> Self {
         let name = format!("parquet:{}", path.display());
-        Self { name, is_csv: false, form: Form::Plain, pipeline: Pipeline::parquet(path) }
+        Self {
+            name,
+            path: path.to_owned(),
+            is_csv: false,
+            form: Form::Plain,
+            pipeline: Pipeline::parquet(path),
+        }
     }
 
     /// Describes the CSV files that a path or a pattern names.
     pub fn csv(path: &Path) -> Self {
         Self {
             name: format!("csv:{}", path.display()),
+            path: path.to_owned(),
             is_csv: true,
             form: Form::Plain,
             pipeline: Pipeline::csv(path),
@@ -100,6 +108,10 @@ impl Input for TableInput {
 
     fn ends(&self) -> bool {
         true
+    }
+
+    fn version(&self) -> Option<u64> {
+        crate::files::content_version(&self.path)
     }
 
     fn open<'a>(

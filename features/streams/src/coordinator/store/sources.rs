@@ -90,7 +90,8 @@ impl Store {
             let halt = |fault| Halt::of(&name, &fault);
             if let Some(identity) = input.identity().await.map_err(halt)? {
                 let has_position = is_read || history.starts.contains_key(&name);
-                let known = history.identities.entry(name.clone()).or_insert_with(|| identity.clone());
+                let known =
+                    history.identities.entry(name.clone()).or_insert_with(|| identity.clone());
                 if *known != identity && has_position {
                     return Err(Halt::replaced(&name, "it was deleted and created anew"));
                 }

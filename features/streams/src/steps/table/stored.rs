@@ -27,7 +27,7 @@ pub(crate) enum SaveError {
     #[error("the state of {key:?} cannot be stored: {why}")]
     Unencodable { key: String, why: String },
     #[error(
-        "the state of {key:?} has {bytes} bytes, and the limit is {STATE_BYTES_MAX}: deploy a handler that keeps less"
+        "the state of {key:?} has {bytes} bytes, and the limit is {STATE_BYTES_MAX}: deploy code that keeps less for each key, or has a shorter `lateness`"
     )]
     TooLarge { key: String, bytes: usize },
     #[error(transparent)]
@@ -45,6 +45,11 @@ impl SaveError {
             }
             Self::Key(_) | Self::Format(_) => Halt::stuck(reason),
         }
+    }
+
+    /// A declared stage has no handler whose event could be undone.
+    pub(crate) fn halt_of_declared(self, kind: &str) -> Halt {
+        Halt::stuck(format!("{kind}: {self}"))
     }
 }
 

@@ -100,7 +100,12 @@ pub(crate) async fn news(reader: &mut Box<dyn Reader>) -> Result<Taken, Fault> {
 pub(crate) fn items(values: &[&str]) -> Vec<Item> {
     values
         .iter()
-        .map(|it| Item { time: 0, key: None, value: it.as_bytes().to_vec().into() })
+        .map(|it| Item {
+            time: 0,
+            key: None,
+            value: it.as_bytes().to_vec().into(),
+            is_retraction: false,
+        })
         .collect()
 }
 

@@ -1,0 +1,65 @@
+//! Whether the stored state fits the stages of a definition, and what it lacks.
+
+use super::Store;
+use crate::error::{Halt, Repair};
+use crate::format::{Computed, Gap};
+use crate::graph::Graph;
+use crate::time::NEVER;
+
+impl Store {
+    /// Returns what the state of each stage lacks. What a declared stage withholds, those after it lack too.
+    pub(in crate::coordinator) fn gaps(&self, graph: &Graph) -> Vec<Gap> {
+        let (mut gaps, mut in_input) = (Vec::new(), self.history.missed_until);
+        for stage in &graph.stages {
+            let own = self.history.gaps.get(stage.kind()).copied().unwrap_or_default();
+            let missed_until = own.missed_until.max(in_input);
+            if let Some(declaration) = stage.declaration() {
+                in_input = missed_until.map(|time| declaration.missed_after(time));
+            }
+            gaps.push(Gap { missed_until, ..own });
+        }
+        gaps
+    }
+
+    /// Refuses a definition that would lose or misread state.
+    pub(super) fn check_stages(&self, graph: &Graph) -> Result<(), Halt> {
+        for kind in &self.history.kinds {
+            let former = self.history.declared.get(kind).map(|it| &*it.declaration);
+            let stage = graph.stage_of(kind).map(|stage| graph.stages[stage].declaration());
+            let reason = match stage.map(|declaration| declaration.map(|it| &*it.text)) {
+                Some(present) if present == former => continue,
+                Some(present) => {
+                    let [former, present] = [former, present].map(|it| it.unwrap_or("handlers"));
+                    format!(
+                        "its state of the kind {kind} is from {former}, but that stage now has {present}"
+                    )
+                }
+                None => format!("it has state of the kind {kind}, but no such stage any more"),
+            };
+            return Err(Halt::Stuck { reason, repair: Some(Repair::ForgetKind(kind.clone())) });
+        }
+        Ok(())
+    }
+
+    /// Notes the stages of a definition. One that a deploy has added begins at the checkpoint.
+    pub(super) fn meet_stages(&mut self, graph: &Graph) {
+        let history = &mut self.history;
+        let watermark = Some(history.checkpoint.tick.watermark).filter(|time| *time > NEVER);
+        let former = std::mem::take(&mut history.declared);
+        for (number, stage) in graph.stages.iter().enumerate() {
+            let (kind, lateness) = (stage.kind().to_owned(), graph.lateness_of(number));
+            let gap = history.gaps.entry(kind.clone()).or_default();
+            if !history.kinds.contains(&kind) {
+                *gap = Gap { missed_until: watermark, final_until: None };
+            } else if let Some(former) = former.get(&kind).filter(|it| it.lateness < lateness) {
+                gap.final_until = gap.final_until.max(watermark.map(|time| time - former.lateness));
+            }
+            if let Some(declaration) = stage.declaration() {
+                history
+                    .declared
+                    .insert(kind, Computed { declaration: declaration.text.clone(), lateness });
+            }
+        }
+        history.kinds = graph.kinds();
+    }
+}

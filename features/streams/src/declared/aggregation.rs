@@ -1,0 +1,47 @@
+//! What a declared window computes.
+
+use mobula_actors::Wire;
+
+use crate::error::Work;
+use crate::steps::Scope;
+use crate::time::Millis;
+use crate::windows::Window;
+
+/// Summarizes events, and makes results of the summary of a window. Summaries are merged in no particular order.
+pub(crate) trait Aggregation: Send + Sync + 'static {
+    type In: Wire;
+    /// What the results say of their group.
+    type Key: Wire;
+    /// Its default is the summary of no events.
+    type Summary: Default + Wire;
+    type Out: Wire;
+
+    /// Whether [`compact`](Self::compact) has anything to do.
+    fn needs_compaction(&self) -> bool {
+        false
+    }
+
+    fn key_text(&self, event: &Self::In) -> String;
+
+    /// An error of this or of [`summary_of`](Self::summary_of) sets the event aside.
+    fn key_of(&self, event: &Self::In) -> Result<Self::Key, String>;
+
+    fn summary_of(&self, event: Self::In, time: Millis) -> Result<Self::Summary, String>;
+
+    fn merge(&self, summary: &mut Self::Summary, other: &Self::Summary);
+
+    fn results(
+        &self,
+        key: &Self::Key,
+        window: Window<Self::Summary>,
+    ) -> Result<Vec<Self::Out>, String>;
+
+    /// Does before a checkpoint what [`merge`](Self::merge) has put off, because another process has the code.
+    fn compact<'a>(
+        &'a self,
+        _summaries: &'a mut [Self::Summary],
+        _scope: &'a mut Scope,
+    ) -> Work<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+}

@@ -1,0 +1,47 @@
+//! Follows through a definition which stages can retract their results (DS-2).
+
+use std::collections::BTreeMap;
+
+use mobula_actors::Wire;
+
+use crate::graph::Graph;
+use crate::steps::plain::each;
+
+#[derive(Default)]
+pub(crate) struct Retractions {
+    /// The declared stages whose retractions would reach the end of the definition so far.
+    pub(crate) under_way: Vec<usize>,
+    /// The stages that send each result once, with the first thing after them that cannot take one back.
+    obstacles: BTreeMap<usize, String>,
+}
+
+impl Retractions {
+    /// Notes that a step, a stage or a sink cannot take a result back.
+    pub(crate) fn end_at(&mut self, obstacle: &str) {
+        for stage in self.under_way.drain(..) {
+            self.obstacles.entry(stage).or_insert_with(|| obstacle.to_owned());
+        }
+    }
+
+    pub(crate) fn obstacle_after(&self, stage: usize) -> Option<&str> {
+        self.obstacles.get(&stage).map(String::as_str)
+    }
+}
+
+/// Adds a step that makes ordinary events of results and retractions. `change` is told if it has a retraction.
+pub(crate) fn add_changes<T: Wire, U: Wire>(
+    graph: &mut Graph,
+    change: fn(T, bool) -> Result<U, String>,
+) {
+    if graph.stages.last().is_none_or(|stage| stage.declaration().is_none()) {
+        graph
+            .mistakes
+            .push("`changes` has no effect, unless it follows `aggregate`, `top` or `join`".into());
+    }
+    graph.retractions.under_way.clear();
+    graph.add_step(each("`changes`", move |stamp, event, _| {
+        let is_retraction = stamp.is_retraction();
+        stamp.detach(stamp.own_time());
+        change(event, is_retraction).map(Some)
+    }));
+}

@@ -1,0 +1,469 @@
+//! Runs a declared window in one worker.
+//!
+//! A window is sent by a timer at its end. A late event retracts the windows that it changes at once, and sets
+//! *overdue* timers for them, which wait for the other events of that moment.
+//!
+//! - **DW-1** A window does not change while its result stands, so its retraction can be computed again.
+//! - **DW-2** A window is *final* once the lateness has passed since its end. It then takes no events, and is
+//!   neither retracted nor sent again.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::mem::take;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::aggregation::Aggregation;
+use super::group::Group;
+use super::keys::{encode, live};
+use super::shape::Shape;
+use super::{Declaration, Declared, Reach, as_json};
+use crate::actor::Order;
+use crate::batch::{Batch, Event, Events, Place, Stamp, hash, typed};
+use crate::error::{Halt, Work, catch_panic};
+use crate::format::{Gap, Shards, Tick};
+use crate::steps::keyed::StageName;
+use crate::steps::scope::{SKIPPED, text_if_unrecorded};
+use crate::steps::table::{Occasion, StateTable};
+use crate::steps::{Doubt, Form, Holdings, Keyed, Scope, Stage};
+use crate::time::{Millis, NEVER};
+use crate::windows::{Origin, Window};
+
+/// Returns the definition of a stage. `what` describes the aggregation, as far as that is known.
+pub(crate) fn stage<A: Aggregation>(
+    kind: &str,
+    shape: Shape,
+    what: &str,
+    aggregation: A,
+) -> Box<dyn Keyed> {
+    let (aggregation, name) = (Arc::new(aggregation), kind.to_owned());
+    let keys = aggregation.clone();
+    Box::new(Declared::<A::In> {
+        kind: kind.to_owned(),
+        declaration: Declaration {
+            text: format!("{what} in {shape}"),
+            reach: Reach::Window(shape),
+        },
+        key_of: Arc::new(move |event| keys.key_text(event)),
+        start: Box::new(move |number, lateness| {
+            let keep = shape.length_max().saturating_add(lateness).saturating_add(1);
+            let sender = Sender {
+                name: StageName::new(number, &name),
+                shape,
+                aggregation: aggregation.clone(),
+                outputs: Events::new(),
+            };
+            let table = StateTable::new(Some(keep), 0);
+            Box::new(Windowing {
+                sender,
+                table,
+                lateness,
+                gap: Gap::default(),
+                overdue: BTreeMap::new(),
+                moment: NEVER,
+            })
+        }),
+    })
+}
+
+type GroupOf<A> = Group<<A as Aggregation>::Key, <A as Aggregation>::Summary>;
+
+struct Windowing<A: Aggregation> {
+    sender: Sender<A>,
+    table: StateTable<GroupOf<A>>,
+    /// It is 0 if the stage sends each window once.
+    lateness: Millis,
+    gap: Gap,
+    /// The overdue timers by key and time, each with the event that has set it last. All are of one `moment`.
+    overdue: BTreeMap<(String, Millis), Stamp>,
+    moment: Millis,
+}
+
+/// Makes results and retractions of windows.
+struct Sender<A: Aggregation> {
+    name: StageName,
+    shape: Shape,
+    aggregation: Arc<A>,
+    outputs: Events<A::Out>,
+}
+
+/// The changes that one event makes to its group.
+struct Change<'a, A: Aggregation> {
+    sender: &'a mut Sender<A>,
+    group: &'a mut GroupOf<A>,
+    key: &'a str,
+    cause: &'a Stamp,
+    /// Windows that end by this time are final (DW-2).
+    horizon: Millis,
+    /// Whether a result that stands may be retracted.
+    may_retract: bool,
+    /// The number of retractions so far.
+    retracted: usize,
+    timers: Vec<Millis>,
+    is_left_out: bool,
+}
+
+impl<A: Aggregation> Windowing<A> {
+    fn run_round(
+        &mut self,
+        events: Events<A::In>,
+        tick: Tick,
+        scope: &mut Scope,
+    ) -> Result<Batch, Halt> {
+        let watch = scope.watch.clone();
+        let _watched = watch.begin(self.sender.name.kind(), Place::Handler);
+        for event in events {
+            if event.stamp.time > self.moment {
+                self.fire_overdue(scope)?;
+                self.fire_timers(event.stamp.time, tick, scope)?;
+                self.moment = event.stamp.time;
+            }
+            if !scope.skips(&event, Place::Handler) {
+                watch.enter(&event.stamp);
+                let stamp = event.stamp.clone();
+                catch_panic(|| self.handle(event, scope))
+                    .map_err(|panic| self.crashed(&stamp, &panic))??;
+            }
+        }
+        self.fire_overdue(scope)?;
+        self.fire_timers(tick.until(), tick, scope)?;
+        // After an early end, the next event may be earlier than this one.
+        self.moment = NEVER;
+        Ok(Box::new(take(&mut self.sender.outputs)))
+    }
+
+    #[inline]
+    fn handle(&mut self, event: Event<A::In>, scope: &mut Scope) -> Result<(), Halt> {
+        let (text, Event { stamp, value }) = (text_if_unrecorded(&event), event);
+        let (now, time, origin) = (stamp.time, stamp.own_time(), stamp.origin());
+        let (aggregation, horizon) = (self.sender.aggregation.clone(), self.horizon(now));
+        let key = aggregation.key_text(&value);
+        let touched = self.table.touch(&key, Occasion::Event { now, time });
+        let group = live(touched.state, self.sender.name.kind())?;
+        let summary = catch_panic(|| {
+            if origin.is_some_and(|origin| origin.is_retraction()) {
+                return Ok(None);
+            }
+            if group.key.is_none() {
+                group.key = Some((aggregation.key_of(&value)?,));
+            }
+            aggregation.summary_of(value, time).map(Some)
+        });
+        let mut change = Change {
+            sender: &mut self.sender,
+            group,
+            key: &key,
+            cause: &stamp,
+            horizon,
+            may_retract: self.lateness > 0,
+            retracted: 0,
+            timers: Vec::new(),
+            is_left_out: false,
+        };
+        origin.filter(|origin| origin.revision > 0).inspect(|origin| change.take_back(*origin));
+        let refusal =
+            summary.flatten().map(|summary| summary.map(|it| change.add(time, origin, it))).err();
+        let Change { timers, is_left_out, .. } = change;
+        timers.into_iter().for_each(|end| self.set_timer(&key, end, &stamp));
+        if is_left_out {
+            let doubt = if self.lateness > 0 { Doubt::BeyondLateness } else { Doubt::SentOnce };
+            self.sender.name.doubt(doubt, 1, scope);
+        }
+        if let Some(why) = refusal {
+            scope.set_aside(
+                &stamp,
+                text,
+                format!("{} {key:?} has refused it: {why}", self.sender.name.kind()),
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the time by which windows end that are final at `now`.
+    fn horizon(&self, now: Millis) -> Millis {
+        now.saturating_sub(self.lateness).max(self.gap.final_until.unwrap_or(NEVER))
+    }
+
+    fn set_timer(&mut self, key: &str, end: Millis, cause: &Stamp) {
+        if end <= cause.time {
+            self.overdue.insert((key.to_owned(), end), cause.clone());
+        } else {
+            self.table.apply(key, Order::WakeAt(end));
+        }
+    }
+
+    fn fire_overdue(&mut self, scope: &mut Scope) -> Result<(), Halt> {
+        while let Some(((key, end), root)) = self.overdue.pop_first() {
+            if let Some(later) =
+                self.wake(&key, &root.overdue(end, self.sender.name.hash), scope)?
+            {
+                self.set_timer(&key, later, &root);
+            }
+        }
+        Ok(())
+    }
+
+    fn fire_timers(&mut self, until: Millis, tick: Tick, scope: &mut Scope) -> Result<(), Halt> {
+        while let Some((end, key)) = self.table.take_timer(until) {
+            if let Some(later) = self.wake(&key, &self.sender.name.timer(end, &key), scope)? {
+                self.table.apply(&key, Order::WakeAt(later));
+            }
+            // A timer that fires early, at the end of the input, does not move the time.
+            let horizon = self.horizon(end.min(tick.watermark));
+            let group =
+                live(self.table.touch(&key, Occasion::Timer).state, self.sender.name.kind())?;
+            group.drop_until(self.sender.shape, horizon);
+            if group.is_empty() {
+                self.table.apply(&key, Order::Forget);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the window that ends at the time of a timer. If that is a session which has grown, this returns its
+    /// new end instead.
+    fn wake(
+        &mut self,
+        key: &str,
+        timer: &Stamp,
+        scope: &mut Scope,
+    ) -> Result<Option<Millis>, Halt> {
+        let (Self { sender, table, gap, .. }, end) = (&mut *self, timer.own_time());
+        let group = live(table.touch(key, Occasion::Timer).state, sender.name.kind())?;
+        let window = match sender.shape {
+            Shape::Hopping { length, .. } => Some(end - length..end),
+            Shape::Days(_) => Some(sender.shape.pane_of(end - 1)),
+            Shape::Sessions(gap) => group.sessions_in(gap, end - 1..end).pop(),
+        };
+        let Some(window) = window.filter(|it| !group.sent.contains_key(&it.end)) else {
+            return Ok(None);
+        };
+        if window.end > end {
+            return Ok(Some(window.end));
+        }
+        if gap.missed_until.is_some_and(|time| sender.shape.reaches_back_to(&window, time)) {
+            sender.name.doubt(Doubt::PartialWindow, 1, scope);
+            return Ok(None);
+        }
+        if scope.is_skipped(timer, Place::Handler) {
+            scope.set_aside(timer, String::new(), SKIPPED.into());
+            return Ok(None);
+        }
+        scope.watch.enter(timer);
+        match sender.results(group, &window) {
+            Ok(results) if results.is_empty() => {}
+            Ok(results) => {
+                group.sent.insert(window.end, window.start);
+                for (index, value) in results.into_iter().enumerate() {
+                    let mut stamp = timer.output(index, sender.name.hash);
+                    stamp.set_origin(Origin::of_declared(
+                        sender.source(key, &window),
+                        window.clone(),
+                    ));
+                    sender.outputs.push_back(Event { stamp, value });
+                }
+            }
+            Err(why) => {
+                let reason =
+                    format!("{} {key:?} has no result for a window: {why}", sender.name.kind());
+                scope.set_aside(timer, String::new(), reason);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the results that the windows of a key have so far, whether they have ended or not.
+    fn view(&mut self, key: &str, form: Form, now: Millis) -> Result<Option<Bytes>, Halt> {
+        let Self { sender, table, gap, .. } = self;
+        if let Form::State = form {
+            return Err(Halt::stuck(format!(
+                "{} is declared, so it has only a view",
+                sender.name.kind()
+            )));
+        }
+        let Some((state, _)) = table.get(key, now) else { return Ok(None) };
+        let group = live(state, sender.name.kind())?;
+        let mut results = Vec::new();
+        for window in group.windows(sender.shape) {
+            let is_partial =
+                gap.missed_until.is_some_and(|time| sender.shape.reaches_back_to(&window, time));
+            // A window that is final may have lost its earlier panes.
+            let is_kept = window.end > now || group.sent.contains_key(&window.end);
+            if is_kept && !is_partial {
+                results.extend(sender.results(group, &window).map_err(Halt::stuck)?);
+            }
+        }
+        as_json(&results)
+    }
+
+    async fn compact(&mut self, scope: &mut Scope) -> Result<(), Halt> {
+        let mut summaries = Vec::new();
+        self.table.for_each_changed(|group| summaries.extend(group.panes_mut().map(take)));
+        self.sender.aggregation.compact(&mut summaries, scope).await?;
+        let mut summaries = summaries.into_iter();
+        self.table.for_each_changed(|group| {
+            group.panes_mut().zip(&mut summaries).for_each(|(pane, summary)| *pane = summary);
+        });
+        Ok(())
+    }
+
+    #[cold]
+    fn crashed(&self, event: &Stamp, panic: &str) -> Halt {
+        Halt::Crashed {
+            reason: format!("{} {panic}", self.sender.name.kind()),
+            event: Some(event.clone()),
+        }
+    }
+}
+
+impl<A: Aggregation> Sender<A> {
+    fn results(&self, group: &GroupOf<A>, window: &Range<Millis>) -> Result<Vec<A::Out>, String> {
+        let compute = || {
+            let summary = group.summary(window, |all, other| self.aggregation.merge(all, other));
+            let Some(((key,), value)) = group.key.as_ref().zip(summary) else {
+                return Ok(Vec::new());
+            };
+            self.aggregation.results(key, Window { start: window.start, end: window.end, value })
+        };
+        catch_panic(compute).flatten()
+    }
+
+    /// Returns what tells a window from all others of the stream.
+    fn source(&self, key: &str, window: &Range<Millis>) -> u64 {
+        let numbers = [self.name.hash, window.start as u64, window.end as u64];
+        hash(numbers.into_iter().flat_map(u64::to_le_bytes).chain(key.bytes()))
+    }
+}
+
+impl<A: Aggregation> Change<'_, A> {
+    fn take_back(&mut self, origin: Origin) {
+        for time in self.group.times_replaced_by(origin) {
+            let Some(windows) = self.reopen(time) else { continue };
+            self.group.remove_parts(time, origin);
+            match self.sender.shape {
+                // What is left of the session may be several.
+                Shape::Sessions(gap) => {
+                    let pieces = windows.into_iter().flat_map(|it| self.group.sessions_in(gap, it));
+                    self.timers.extend(pieces.map(|piece| piece.end));
+                }
+                _ => self.timers.extend(windows.into_iter().map(|window| window.end)),
+            }
+        }
+    }
+
+    #[inline]
+    fn add(&mut self, time: Millis, origin: Option<Origin>, summary: A::Summary) {
+        let shape = self.sender.shape;
+        let is_in_time = time == self.cause.time
+            && time >= self.horizon
+            && self.group.sent.last_key_value().is_none_or(|(end, _)| *end <= time);
+        if !is_in_time {
+            let Some(windows) = self.reopen(time) else { return };
+            self.timers.extend(windows.into_iter().map(|window| window.end));
+        }
+        let needs_timers = match origin {
+            Some(origin) => self.group.add_part(time, origin, summary),
+            None => self
+                .group
+                .add(shape, time, summary, |all, other| self.sender.aggregation.merge(all, other)),
+        };
+        if needs_timers {
+            let ends = shape.windows_of(time).into_iter().map(|window| window.end);
+            self.timers.extend(ends.filter(|end| *end > self.horizon));
+        }
+    }
+
+    /// Retracts the windows that a change at a time touches (DW-1), and returns those that are not final. It
+    /// returns `None` if the change must not be made.
+    fn reopen(&mut self, time: Millis) -> Option<Vec<Range<Millis>>> {
+        let shape = self.sender.shape;
+        let mut windows = self.group.windows_touched_by(shape, time);
+        let count = windows.len();
+        windows.retain(|it| {
+            it.end > self.horizon && (self.may_retract || !self.group.sent.contains_key(&it.end))
+        });
+        let is_taken = match shape {
+            // An earlier time could belong to a session that has been dropped.
+            Shape::Sessions(_) => {
+                windows.len() == count
+                    && (time >= self.horizon || windows.first().is_some_and(|it| it.start <= time))
+            }
+            _ => !windows.is_empty(),
+        };
+        self.is_left_out |= !is_taken || windows.len() < count;
+        if !is_taken {
+            return None;
+        }
+        windows.iter().for_each(|window| self.retract(window));
+        Some(windows)
+    }
+
+    fn retract(&mut self, window: &Range<Millis>) {
+        if self.group.sent.remove(&window.end).is_none() {
+            return;
+        }
+        let origin = Origin::of_declared(self.sender.source(self.key, window), window.clone());
+        // The same code has computed this before, so it fails only after a deploy that has broken it.
+        let results =
+            self.sender.results(self.group, window).inspect_err(|_| self.is_left_out = true);
+        for value in results.unwrap_or_default() {
+            let mut stamp = self.cause.output(self.retracted, self.sender.name.hash);
+            stamp.follow_from(origin.retracted());
+            self.sender.outputs.push_back(Event { stamp, value });
+            self.retracted += 1;
+        }
+    }
+}
+
+impl<A: Aggregation> Stage for Windowing<A> {
+    fn restore(&mut self, keys: &[u8]) -> Result<(), Halt> {
+        self.table.restore(keys)
+    }
+
+    fn open<'a>(&'a mut self, scope: &'a mut Scope) -> Work<'a, ()> {
+        self.gap = scope.gaps[self.sender.name.number];
+        Box::pin(ready(Ok(())))
+    }
+
+    fn run<'a>(
+        &'a mut self,
+        events: Option<Batch>,
+        tick: Tick,
+        scope: &'a mut Scope,
+    ) -> Work<'a, Batch> {
+        Box::pin(ready(self.run_round(events.map(typed).unwrap_or_default(), tick, scope)))
+    }
+
+    fn save<'a>(
+        &'a mut self,
+        whole: Shards,
+        now: Millis,
+        scope: &'a mut Scope,
+    ) -> Work<'a, Vec<(u8, Bytes)>> {
+        Box::pin(async move {
+            self.table.sweep(now);
+            if self.sender.aggregation.needs_compaction() {
+                self.compact(scope).await?;
+            }
+            let saved = self.table.save(whole, encode);
+            saved.map_err(|error| error.halt_of_declared(self.sender.name.kind()))
+        })
+    }
+
+    fn read<'a>(
+        &'a mut self,
+        key: &'a str,
+        form: Form,
+        now: Millis,
+        scope: &'a mut Scope,
+    ) -> Work<'a, Option<Bytes>> {
+        scope.watch.enter_read();
+        Box::pin(ready(self.view(key, form, now)))
+    }
+
+    fn holdings(&self) -> Holdings {
+        self.table.holdings()
+    }
+}

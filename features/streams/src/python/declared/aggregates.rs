@@ -1,0 +1,260 @@
+//! The aggregates of `python/mobula/_streams/aggregates.py`. As in SQL, they leave null out.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::rows::{Row, Scalar};
+use crate::declared::aggregation::Aggregation;
+use crate::error::{Halt, Work};
+use crate::python::process::{Code, as_lines, malformed};
+use crate::python::steps::outcome;
+use crate::python::{Json, fields, keys};
+use crate::steps::Scope;
+use crate::time::Millis;
+use crate::windows::Window;
+
+pub(super) struct Aggregates {
+    pub(super) key: Vec<String>,
+    pub(super) columns: Vec<Column>,
+    pub(super) code: Arc<Code>,
+}
+
+#[derive(Clone, Deserialize)]
+pub(in crate::python) struct Column {
+    name: String,
+    function: Function,
+    /// Only a count of all events has none.
+    field: Option<String>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Function {
+    Count,
+    Sum,
+    Mean,
+    Min,
+    Max,
+    Distinct,
+    First,
+    Last,
+    Collect,
+    /// A class of the user's, with the function that merges a list of its states. A step before the stage has put
+    /// the state for one event into the field, and one after it makes the result of such a list.
+    Own {
+        class: String,
+        merge: usize,
+    },
+}
+
+/// What a column keeps. Values are JSON as it came.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) enum Cell {
+    #[default]
+    Empty,
+    Count(u64),
+    /// How many numbers there are, the sum of the whole ones, and that of the others if there are any.
+    Sum(u64, i128, Option<f64>),
+    Extreme(Scalar, String),
+    Distinct(BTreeSet<String>),
+    /// Values with their times. Those of the same time are in the order of their JSON.
+    Timed(Vec<(Millis, String)>),
+    States(Vec<String>),
+}
+
+impl Aggregation for Aggregates {
+    type In = Json;
+    /// The JSON of each field of the key.
+    type Key = Vec<String>;
+    type Summary = Vec<Cell>;
+    type Out = Json;
+
+    fn needs_compaction(&self) -> bool {
+        self.columns.iter().any(|column| matches!(column.function, Function::Own { .. }))
+    }
+
+    fn key_text(&self, event: &Json) -> String {
+        event.key.clone()
+    }
+
+    fn key_of(&self, event: &Json) -> Result<Vec<String>, String> {
+        self.key.iter().map(|name| keys::field(&event.text, name).map(String::from)).collect()
+    }
+
+    fn summary_of(&self, event: Json, time: Millis) -> Result<Vec<Cell>, String> {
+        self.columns.iter().map(|column| column.cell_of(&event, time)).collect()
+    }
+
+    fn merge(&self, cells: &mut Vec<Cell>, others: &Vec<Cell>) {
+        cells.resize(self.columns.len(), Cell::Empty);
+        for ((cell, other), column) in cells.iter_mut().zip(others).zip(&self.columns) {
+            column.function.merge(cell, other);
+        }
+    }
+
+    fn results(&self, key: &Vec<String>, window: Window<Vec<Cell>>) -> Result<Vec<Json>, String> {
+        let cells = self.columns.iter().zip(window.value);
+        let values =
+            cells.map(|(column, cell)| column.result(cell)).collect::<Result<Vec<_>, _>>()?;
+        let (mut row, start, end) =
+            (Row::default(), window.start.to_string(), window.end.to_string());
+        self.key.iter().zip(key).for_each(|(name, value)| row.push(name, value));
+        row.push("window_start", &start);
+        row.push("window_end", &end);
+        self.columns.iter().zip(&values).for_each(|(column, value)| row.push(&column.name, value));
+        Ok(vec![row.to_json()])
+    }
+
+    fn compact<'a>(&'a self, summaries: &'a mut [Vec<Cell>], scope: &'a mut Scope) -> Work<'a, ()> {
+        Box::pin(async move {
+            for (index, column) in self.columns.iter().enumerate() {
+                let Function::Own { merge, .. } = column.function else { continue };
+                let lists = summaries.iter_mut().filter_map(|cells| match cells.get_mut(index) {
+                    Some(Cell::States(states)) if states.len() > 1 => Some(states),
+                    _ => None,
+                });
+                self.merge_in_python(merge, lists.collect(), scope).await?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Aggregates {
+    /// Replaces each list of states by one state.
+    async fn merge_in_python(
+        &self,
+        function: usize,
+        lists: Vec<&mut Vec<String>>,
+        scope: &mut Scope,
+    ) -> Result<(), Halt> {
+        if lists.is_empty() {
+            return Ok(());
+        }
+        let values: Vec<_> =
+            lists.iter().map(|states| Bytes::from(as_list(states.iter()))).collect();
+        let process = self.code.process(scope).await?;
+        let lines = process.call(function, "each", as_lines(&values), &json!({})).await?;
+        for (states, line) in lists.into_iter().zip(lines) {
+            // A failure comes again when the window ends, and then sets that aside.
+            if let Ok(merged) = outcome(line)? {
+                *states = vec![String::from_utf8(merged.into()).map_err(malformed)?];
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Column {
+    fn cell_of(&self, event: &Json, time: Millis) -> Result<Cell, String> {
+        let Some(field) = &self.field else { return Ok(Cell::Count(1)) };
+        let json = keys::field(&event.text, field)?;
+        let scalar = || Scalar::of(json).map_err(|why| format!("in the field {field:?}, {why}"));
+        Ok(match self.function {
+            _ if json == "null" => Cell::Empty,
+            Function::Count => Cell::Count(1),
+            Function::Sum | Function::Mean => match scalar()? {
+                Some(Scalar::Whole(number)) => Cell::Sum(1, number.into(), None),
+                Some(Scalar::Fraction(number)) => Cell::Sum(1, 0, Some(number)),
+                _ => {
+                    return Err(format!(
+                        "in the field {field:?}, {json:.50} is no number: convert it with `map`"
+                    ));
+                }
+            },
+            Function::Min | Function::Max => {
+                scalar()?.map_or(Cell::Empty, |it| Cell::Extreme(it, json.into()))
+            }
+            Function::Distinct => {
+                Cell::Distinct([fields::key(json).unwrap_or_else(|_| json.into())].into())
+            }
+            Function::First | Function::Last | Function::Collect => {
+                Cell::Timed(vec![(time, json.into())])
+            }
+            Function::Own { .. } => Cell::States(vec![json.into()]),
+        })
+    }
+
+    fn result(&self, cell: Cell) -> Result<String, String> {
+        let fraction = |number: f64| match number.is_finite() {
+            true => Ok(json!(number).to_string()),
+            false => Err(format!("{} is too large for a number", self.name)),
+        };
+        Ok(match (&self.function, cell) {
+            (Function::Count | Function::Distinct, Cell::Empty) => "0".into(),
+            (Function::Collect, Cell::Empty) => "[]".into(),
+            (_, Cell::Empty) => "null".into(),
+            (_, Cell::Count(count)) => count.to_string(),
+            (Function::Mean, Cell::Sum(count, whole, rest)) => {
+                fraction((whole as f64 + rest.unwrap_or(0.0)) / count as f64)?
+            }
+            (_, Cell::Sum(_, whole, None)) => whole.to_string(),
+            (_, Cell::Sum(_, whole, Some(rest))) => fraction(whole as f64 + rest)?,
+            (_, Cell::Extreme(_, json)) => json,
+            (_, Cell::Distinct(values)) => values.len().to_string(),
+            (Function::Collect, Cell::Timed(mut values)) => {
+                values.sort();
+                as_list(values.iter().map(|(_, json)| json))
+            }
+            (_, Cell::Timed(mut values)) => {
+                values.pop().map_or_else(|| "null".into(), |(_, json)| json)
+            }
+            (_, Cell::States(states)) => as_list(states.iter()),
+        })
+    }
+}
+
+impl fmt::Display for Column {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.function {
+            Function::Own { class, .. } => write!(f, "{}={class}", self.name),
+            function => {
+                let function = format!("{function:?}").to_lowercase();
+                write!(f, "{}={function}({})", self.name, self.field.as_deref().unwrap_or_default())
+            }
+        }
+    }
+}
+
+impl Function {
+    fn merge(&self, cell: &mut Cell, other: &Cell) {
+        let is_better = match (self, &mut *cell, other) {
+            (_, Cell::Empty, _) => true,
+            (Self::Min, Cell::Extreme(own, _), Cell::Extreme(other, _)) => other < own,
+            (Self::Max, Cell::Extreme(own, _), Cell::Extreme(other, _)) => other > own,
+            (Self::First, Cell::Timed(own), Cell::Timed(other)) => other < own,
+            (Self::Last, Cell::Timed(own), Cell::Timed(other)) => other > own,
+            (_, cell, other) => return cell.add(other),
+        };
+        if is_better {
+            cell.clone_from(other);
+        }
+    }
+}
+
+impl Cell {
+    fn add(&mut self, other: &Self) {
+        match (self, other) {
+            (Self::Count(own), Self::Count(other)) => *own += other,
+            (Self::Sum(count, whole, rest), Self::Sum(other_count, other_whole, other_rest)) => {
+                (*count, *whole) = (*count + other_count, *whole + other_whole);
+                *rest =
+                    rest.iter().chain(other_rest).copied().reduce(|first, second| first + second);
+            }
+            (Self::Distinct(own), Self::Distinct(other)) => own.extend(other.iter().cloned()),
+            (Self::Timed(own), Self::Timed(other)) => own.extend_from_slice(other),
+            (Self::States(own), Self::States(other)) => own.extend_from_slice(other),
+            // The other one is empty, since both are of one column.
+            _ => {}
+        }
+    }
+}
+
+fn as_list<'a>(values: impl Iterator<Item = &'a String>) -> String {
+    format!("[{}]", values.map(String::as_str).collect::<Vec<_>>().join(","))
+}

@@ -1,0 +1,132 @@
+"""What a declared window computes. `features/streams/src/python/declared/aggregates.rs` is the other side.
+
+Like those of SQL, the aggregates leave `None` out. An event that lacks their field is set aside.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from typing import Any, NamedTuple
+
+from .._durable.readers import Mismatch
+from .actors import check_function
+from .cursor import Cursor
+from .events import decode, encode_event, encode_plain
+from .parts import Function
+from .states import codec_of
+
+
+class Aggregate(NamedTuple):
+    """A column of the results of a window, for `aggregate`. Functions such as `count` make one."""
+
+    function: str
+    field: str | None
+
+
+def count(field: str | None = None) -> Aggregate:
+    """Counts the events, or those in which a field is not `None`."""
+    return Aggregate("count", None) if field is None else _of("count", field)
+
+
+def count_distinct(field: str) -> Aggregate:
+    """Counts the different values of a field exactly, and so keeps them all. `7` and `"7"` are the same."""
+    return _of("distinct", field)
+
+
+def sum_of(field: str) -> Aggregate:
+    """Adds the numbers in a field up. The sum of whole numbers is exact, and that of none is `None`."""
+    return _of("sum", field)
+
+
+def mean_of(field: str) -> Aggregate:
+    """Takes the mean of the numbers in a field, or `None` if there are none."""
+    return _of("mean", field)
+
+
+def min_of(field: str) -> Aggregate:
+    """Takes the lowest number or text in a field, or `None` if there is none."""
+    return _of("min", field)
+
+
+def max_of(field: str) -> Aggregate:
+    """Takes the highest number or text in a field, or `None` if there is none."""
+    return _of("max", field)
+
+
+def first_of(field: str) -> Aggregate:
+    """Takes the value of a field with the earliest event time. Among equal times, that is the lowest JSON."""
+    return _of("first", field)
+
+
+def last_of(field: str) -> Aggregate:
+    """Takes the value of a field with the latest event time. Among equal times, that is the highest JSON."""
+    return _of("last", field)
+
+
+def list_of(field: str) -> Aggregate:
+    """Lists the values of a field in the order of their event times, and then of their JSON."""
+    return _of("collect", field)
+
+
+def check_own(name: str, cls: Any) -> None:
+    """Raises `TypeError` unless this is a class that can be an aggregate."""
+    methods = {"add": ["event"], "merge": ["other"], "result": []}
+    if not (
+        isinstance(cls, type) and dataclasses.is_dataclass(cls) and all(hasattr(cls, it) for it in methods)
+    ):
+        own = "a `@dataclass` with the methods `add(event)`, `merge(other)` and `result()`"
+        raise TypeError(f"`{name}` must be an aggregate such as `count()`, or {own}, not {cls!r}")
+    for method, parameters in methods.items():
+        check_function(getattr(cls, method), f"`{cls.__name__}.{method}`", "self", *parameters)
+    check_function(cls, f"each field of {cls.__name__} needs a default, since its constructor")
+    try:
+        codec_of(cls).dump(cls())
+    except Mismatch as error:
+        raise TypeError(f"a new {cls.__name__} cannot be stored: {error}: declare its type") from None
+
+
+def state_field(name: str) -> str:
+    """The field in which an event brings the state of one of the user's aggregates to its window."""
+    return f"mobula.{name}"
+
+
+class OwnAggregates(Function):
+    """Does one of three things for the user's aggregates, whose states the node keeps as text.
+
+    `begin` gives an event the states that it has alone, `merge` joins a list of the states of the only
+    aggregate, and `finish` replaces such lists in a result by their values.
+    """
+
+    def __init__(self, classes: dict[str, type], method: str, cursor: Cursor) -> None:
+        super().__init__(getattr(self, method), "aggregate", cursor)
+        self.classes = classes
+        self.codecs = {name: codec_of(cls) for name, cls in classes.items()}
+
+    def begin(self, event: Any) -> dict[str, Any]:
+        # This is a copy, so a class that changes its event does not change the other columns.
+        fields: dict[str, Any] = decode(encode_event(event).encode())
+        for name, cls in self.classes.items():
+            state = cls()
+            state.add(event)
+            fields[state_field(name)] = encode_plain(self.codecs[name].dump(state))
+        return fields
+
+    def merge(self, states: list[str]) -> str:
+        (name,) = self.classes
+        return encode_plain(self.codecs[name].dump(self._merged(name, states)))
+
+    def finish(self, result: dict[str, Any]) -> dict[str, Any]:
+        return {**result, **{name: self._merged(name, result[name]).result() for name in self.classes}}
+
+    def _merged(self, name: str, states: list[str]) -> Any:
+        whole, *others = (self.codecs[name].load(json.loads(it)) for it in states)
+        for other in others:
+            whole.merge(other)
+        return whole
+
+
+def _of(function: str, field: str) -> Aggregate:
+    if not isinstance(field, str):
+        raise TypeError(f"an aggregate takes the name of a field, not {field!r}: compute that with `map`")
+    return Aggregate(function, field)
