@@ -31,6 +31,22 @@ pub(crate) fn encode_result<T: Serialize + ?Sized>(value: &T) -> Result<ByteBuf>
     encode_within(value, RESULT_BYTES_MAX)
 }
 
+/// Like [`encode`], but refuses a value that its own type could not read later.
+pub(crate) fn encode_readable<T: Serialize + DeserializeOwned>(value: &T) -> Result<ByteBuf> {
+    readable::<T>(encode(value)?)
+}
+
+/// Passes on the bytes of a value if its type can read them.
+pub(crate) fn readable<T: DeserializeOwned>(bytes: ByteBuf) -> Result<ByteBuf> {
+    match rmp_serde::from_slice::<T>(&bytes) {
+        Ok(_) => Ok(bytes),
+        Err(error) => Err(JournalError::Invalid(format!(
+            "a {} could not be read after it is stored: {error}: its `Deserialize` must read what its `Serialize` writes in MessagePack",
+            std::any::type_name::<T>()
+        ))),
+    }
+}
+
 fn encode_within<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<ByteBuf> {
     let bytes = encode_unbounded(value)?;
     if bytes.len() > limit {

@@ -1,6 +1,6 @@
 //! The stored answers to requests with an idempotency key. The names of fields are part of the format.
 //!
-//! Invariant **DAN-1**: the answer to a step does not expire while that step is open.
+//! Invariant **DAN-1**: the answer to a step does not expire while that step is open, or can be retried.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use crate::codec::{Slot, encode_unbounded};
+use crate::codec::{Name, Slot, encode_unbounded};
 use crate::error::Result;
 use crate::idempotency::RequestId;
 use crate::run::Run;
 use crate::runtime::Runtime;
-use crate::store::sql;
+use crate::store::{Statement, sql};
 
 /// The number of answers that one statement deletes.
 const EXPIRED_AT_A_TIME: i64 = 1_000;
@@ -66,20 +66,15 @@ impl Answers {
 }
 
 /// Returns the statement that lets the answer to a step expire, for the commit that ends the step (DAN-1). It stays
-/// for a while, since an earlier attempt may still be on its way.
-#[cfg(feature = "python")]
-pub(crate) fn release(
-    runtime: &Runtime,
-    entity: &crate::codec::Name,
-    key: &str,
-) -> crate::store::Statement {
+/// for a while, since an earlier attempt may still be on its way, and beyond that for `keep`.
+pub(crate) fn release(runtime: &Runtime, entity: &Name, key: &str, keep: Duration) -> Statement {
     const LINGER: Duration = Duration::from_hours(24);
     sql!(
         "UPDATE mobula_answer SET expires_at = $4 WHERE kind = $1 AND name = $2 AND request = $3",
         &*entity.kind,
         &*entity.name,
         key,
-        runtime.clock.after(LINGER),
+        runtime.clock.after(LINGER.saturating_add(keep)),
     )
 }
 

@@ -106,6 +106,11 @@ impl<E: Entity> EntityRef<E> {
         page.decode().map_err(|error| EntityError::Invalid(format!("an event is {error}")))
     }
 
+    /// Sends the request of a step, whose answer stays until the workflow releases it.
+    pub(crate) async fn ask_for_step<T: Wire>(&self, request: Request) -> Result<T, EntityError> {
+        self.ask(request.of_step(), Repeat::Always).await
+    }
+
     async fn ask<T: Wire>(&self, request: Request, repeat: Repeat) -> Result<T, EntityError> {
         let input = |reply| Input::Request(request.clone(), reply);
         read_answer(&request::call_within(&self.inputs, self.timeout, repeat, input).await??)

@@ -73,7 +73,6 @@ impl Request {
         Ok(Self { message, id, is_of_step: false })
     }
 
-    #[cfg(feature = "python")]
     pub(crate) fn of_step(self) -> Self {
         Self { is_of_step: true, ..self }
     }

@@ -132,6 +132,12 @@ pub struct Tx<E: Entity> {
     must_commit: bool,
     /// Whether the message comes from the step of a workflow.
     pub(crate) is_for_step: bool,
+    /// Whether an earlier handler has sent a message that is not in the journal yet.
+    #[cfg_attr(
+        not(feature = "schedules"),
+        expect(dead_code, reason = "only schedules look there")
+    )]
+    pub(crate) follows_unsaved_message: bool,
 }
 
 impl<E: Entity> Tx<E> {
@@ -238,6 +244,7 @@ impl<E: Entity> Tx<E> {
             cancelled_timers,
             must_commit: false,
             is_for_step: false,
+            follows_unsaved_message: false,
         }
     }
 }

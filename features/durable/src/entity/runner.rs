@@ -169,6 +169,8 @@ struct Batch {
     bytes: usize,
     /// Whether to commit even without events, which proves that the run is not fenced.
     must_commit: bool,
+    /// Whether it has a message other than a timer.
+    has_sent: bool,
     erase: Option<Reply<()>>,
 }
 
@@ -423,6 +425,7 @@ impl<E: Entity> ActiveEntity<'_, E> {
     ) -> Result<HandlerOutput<E>, Fault> {
         let mut tx = Tx::new(self.run.name.clone(), &self.run.runtime);
         tx.is_for_step = is_of_step;
+        tx.follows_unsaved_message = self.batch.has_sent;
         catch_panic(self.state.entity.handle(message, &mut tx)).await.map_err(Fault::new)??;
         let encoded = tx.events.iter().map(encode).collect::<Result<Vec<_>, _>>()?;
         let sent = tx.messages.iter().map(|message| message.content.len());
@@ -459,6 +462,7 @@ impl<E: Entity> ActiveEntity<'_, E> {
             if message.to.kind.starts_with(sink::KIND_PREFIX) {
                 *self.batch.emitted.entry(message.to.kind.clone()).or_default() += 1;
             }
+            self.batch.has_sent |= message.timer.is_empty();
             self.run.send(message);
         }
         self.batch.answers.extend(tx.answers);

@@ -121,7 +121,7 @@ impl Journal {
             let why = format!("its budget has no {unit:?}, but only {units:?}");
             return Err(WorkflowError::Invalid(why));
         }
-        if !history.takes_funds() {
+        if !history.may_go_on() {
             return if history.has_funds(&funds) { Ok(()) } else { Err(WorkflowError::Ended) };
         }
         Ok(self.command(workflow, &Command::Fund(funds)).await?)

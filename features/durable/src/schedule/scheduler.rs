@@ -244,8 +244,7 @@ impl Scheduler {
             return Ok(());
         }
         tx.persist(SchedulerEvent::Planned(None));
-        tx.forget(PAUSED)?;
-        tx.forget(NEXT)
+        [BACKFILL, PAUSED, NEXT].into_iter().try_for_each(|timer| tx.forget(timer))
     }
 }
 
@@ -265,6 +264,10 @@ impl Plan {
     async fn would_overlap(&self, tx: &mut Tx<Scheduler>) -> Result<bool, Fault> {
         if is_allowed(&self.overlap) {
             return Ok(false);
+        }
+        // All that a schedule sends is a start.
+        if tx.follows_unsaved_message {
+            return Ok(true);
         }
         let durable = tx
             .node()?

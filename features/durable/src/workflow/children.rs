@@ -11,7 +11,7 @@ use super::flow::{Flow, Workflow};
 use super::format::{Command, Operation, Start, StepError, StepResult};
 use super::history::History;
 use super::step::Step;
-use crate::codec::{Name, encode, unique_id};
+use crate::codec::{Name, encode_readable, unique_id};
 use crate::error::JournalError;
 use crate::status::{Condition, Status};
 
@@ -44,7 +44,7 @@ impl Flow {
         inputs: impl IntoIterator<Item = W::Input>,
     ) -> BoxFuture<'_, Vec<Result<W::Output, StepError>>> {
         let (site, options) = self.prepare(Operation::Child, W::KIND);
-        let inputs: Vec<_> = inputs.into_iter().map(|input| encode(&input)).collect();
+        let inputs: Vec<_> = inputs.into_iter().map(|input| encode_readable(&input)).collect();
         Box::pin(async move {
             let steps = self.reach_all(inputs.len(), &site, &options).await;
             for (step, input) in steps.iter().zip(inputs) {
@@ -71,7 +71,8 @@ impl Flow {
         &mut self,
         input: W::Input,
     ) -> BoxFuture<'_, Result<Child<W>, StepError>> {
-        let ((site, options), input) = (self.prepare(Operation::Child, W::KIND), encode(&input));
+        let ((site, options), input) =
+            (self.prepare(Operation::Child, W::KIND), encode_readable(&input));
         Box::pin(async move {
             self.reach(&site, &options).await;
             let step = self.steps;

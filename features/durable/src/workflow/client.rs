@@ -15,7 +15,7 @@ use super::format::{Amounts, Funds, Start, StreamEvent};
 use super::protocol::{
     FlowMsg, Outcome, Read, SentCommand, SentSignal, WorkflowError, WorkflowStatus,
 };
-use crate::codec::{Name, decode, encode, unique_id};
+use crate::codec::{Name, decode, encode, encode_readable, unique_id};
 use crate::idempotency::{IdempotencyKey, RequestId};
 use crate::inbox::{Asker, Question, SignalOutcome, WorkflowInfo};
 use crate::limits::VALUE_BYTES_MAX;
@@ -47,7 +47,7 @@ impl<W: Workflow> WorkflowRef<W> {
     /// # Errors
     /// Fails if the input cannot be stored, or if no host answers.
     pub async fn start(self, input: W::Input) -> Result<Self, WorkflowError> {
-        let input = encode(&input)?;
+        let input = encode_readable(&input)?;
         if !self.start_encoded(input).await? {
             let Name { kind, name } = &self.client.name;
             tracing::warn!(target: "mobula::durable", kind, name, "{}", WorkflowError::IdTaken);
@@ -60,7 +60,7 @@ impl<W: Workflow> WorkflowRef<W> {
     /// # Errors
     /// Also returns [`WorkflowError::IdTaken`] in that case.
     pub async fn start_exactly(self, input: W::Input) -> Result<Self, WorkflowError> {
-        let input = encode(&input)?;
+        let input = encode_readable(&input)?;
         match self.start_encoded(input).await? {
             true => Ok(self),
             false => Err(WorkflowError::IdTaken),

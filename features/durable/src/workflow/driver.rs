@@ -85,6 +85,7 @@ impl Behaviour for Workflows {
             }
             let execution =
                 Execution::new(run.runtime.clone(), run.name.clone(), history, self.is_strict);
+            execution.state().keep = self.keep;
             execution.state().stored_reason.clone_from(&run.condition.reason);
             let code = self.begin(&execution);
             let has_messages = run.had_messages;

@@ -95,6 +95,8 @@ pub(super) struct State {
     pub(super) next_input: Option<ByteBuf>,
     /// Whether a replay that differs gets stuck.
     pub(super) is_strict: bool,
+    /// How long the workflow is kept after its end.
+    pub(super) keep: Duration,
     /// Whether the code only replays the history for a check, and what it has found to differ there.
     pub(super) is_rehearsal: bool,
     pub(super) differences: Vec<String>,
@@ -404,9 +406,9 @@ impl Execution {
         // What the old code has sent is committed with the first record of the new one.
         let outgoing = take(&mut old.outgoing);
         let (messages, statements) = (take(&mut old.messages), take(&mut old.statements));
-        let (evicted, is_strict) = (old.evicted, old.is_strict);
+        let (evicted, is_strict, keep) = (old.evicted, old.is_strict, old.keep);
         let mut new =
-            State { outgoing, messages, statements, evicted, is_strict, ..State::default() };
+            State { outgoing, messages, statements, evicted, is_strict, keep, ..State::default() };
         old.history.continuation(input).into_iter().for_each(|entry| new.record(entry));
         let runtime = self.runtime.clone();
         let name = self.name.clone();

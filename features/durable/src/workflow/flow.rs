@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 use std::panic::Location;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -17,7 +18,7 @@ use super::options::Options;
 use super::step::{Attempt, Step};
 use super::step_run::StepRun;
 use super::waits::Awaited;
-use crate::codec::{decode, encode, encode_result};
+use crate::codec::{decode, encode_readable, encode_result, readable};
 use crate::limits::CONCURRENT_STEPS_MAX;
 use crate::queue::Queue;
 use crate::time::{Millis, duration, millis};
@@ -91,11 +92,14 @@ pub trait Workflow: 'static {
 /// Each step borrows the flow, so steps cannot race in a way that a replay could not repeat. Options
 /// such as [`retries`](Self::retries) apply to the next step only, and one that could have no
 /// effect on it leaves the workflow stuck. All steps can fail with a [`StepError`].
-/// They are not cancel safe: await each to its end, and use [`timeout`](Self::timeout) for timeouts.
+/// They are not cancel safe: await each to its end, and use [`timeout`](Self::timeout) for timeouts. Code that
+/// drops a [`once`](Self::once) step, a [`call`](Self::call) or a [`child`](Self::child) after it has begun is stuck.
 pub struct Flow {
     pub(super) execution: Arc<Execution>,
     /// The number of steps reached so far.
     pub(super) steps: u32,
+    /// The latest steps that owe their outcome to the code once they have begun.
+    pub(super) owing: Range<u32>,
     /// The steps whose children run beside the code.
     pub(super) spawned: Vec<u32>,
     /// Those among them whose results the code has got.
@@ -225,7 +229,10 @@ impl Flow {
                 running.push(async move {
                     let _slot = slots.acquire().await;
                     let attempt = |run| -> Attempt<'_> {
-                        Box::pin(async move { Ok(encode_result(&body(run, item.clone()).await?)) })
+                        Box::pin(async move {
+                            Ok(encode_result(&body(run, item.clone()).await?)
+                                .and_then(readable::<T>))
+                        })
                     };
                     let result = step.run(&attempt, &check_output::<T>).await;
                     Ok(step.execution.output(step.number, &result?).await)
@@ -306,7 +313,7 @@ impl Flow {
         &mut self,
         input: W::Input,
     ) -> BoxFuture<'_, Result<W::Output, Fault>> {
-        let input = encode(&input);
+        let input = encode_readable(&input);
         Box::pin(async move {
             let (input, kind) = (input?, &self.execution.name.kind);
             if W::KIND != kind {
@@ -320,6 +327,7 @@ impl Flow {
                     "it cannot continue as new before it has joined the child of step {step}"
                 )));
             }
+            self.check_awaited().await;
             self.execution.check_last(self.steps, "continues as new before it").await;
             self.execution.state().next_input = Some(input);
             std::future::pending().await
@@ -328,7 +336,17 @@ impl Flow {
 
     pub(super) fn new(execution: Arc<Execution>) -> Self {
         let (spawned, joined, unpatched, draws, published, options) = Default::default();
-        Self { execution, steps: 0, spawned, joined, unpatched, draws, published, options }
+        Self {
+            execution,
+            steps: 0,
+            owing: 0..0,
+            spawned,
+            joined,
+            unpatched,
+            draws,
+            published,
+            options,
+        }
     }
 
     #[track_caller]
@@ -345,8 +363,25 @@ impl Flow {
     }
 
     pub(super) async fn reach(&mut self, site: &Site, options: &Options) -> Millis {
+        self.check_awaited().await;
         self.steps += 1;
         self.execution.reach(self.steps, site, options).await
+    }
+
+    /// Gets stuck if the code goes on without an outcome that it is owed, as it does when a timeout of tokio has
+    /// dropped the future of a step.
+    pub(super) async fn check_awaited(&mut self) {
+        let dropped = std::mem::take(&mut self.owing).find_map(|step| {
+            let history = &self.execution.state().history;
+            let state = history.steps.get(&step).filter(|it| it.progress.is_under_way())?;
+            Some(format!("step {step}, {}", state.site))
+        });
+        if let Some(step) = dropped {
+            let remedy = "await it to its end, and deploy: a step has `flow.timeout`, and a child `flow.spawn` with `flow.first`";
+            let reason =
+                format!("its code has dropped {step}, which may have its effect\n{remedy}");
+            self.execution.await_other_code(reason).await
+        }
     }
 
     /// Compares all steps of a group with the history before any of them runs.
@@ -359,6 +394,9 @@ impl Flow {
         let first = self.steps + 1;
         for _ in 0..count {
             self.reach(site, options).await;
+        }
+        if options.reports_outcome() || site.operation == Operation::Child {
+            self.owing = first..self.steps + 1;
         }
         (first..=self.steps).map(|number| self.numbered(number, site, options)).collect()
     }
@@ -374,7 +412,7 @@ impl Flow {
 }
 
 /// Accepts the output that an operator has settled a step with if it is a `T`.
-fn check_output<'a, T: Wire>(output: ByteBuf) -> BoxFuture<'a, Result<ByteBuf, String>> {
+pub(super) fn check_output<'a, T: Wire>(output: ByteBuf) -> BoxFuture<'a, Result<ByteBuf, String>> {
     let problem = decode::<T>(&output).err().map(|error| format!("it is {error}"));
     Box::pin(std::future::ready(problem.map_or(Ok(output), Err)))
 }

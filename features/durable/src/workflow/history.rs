@@ -109,6 +109,11 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
+    /// Whether it may have had its effect, and has no result yet.
+    pub(crate) fn is_under_way(&self) -> bool {
+        self.result.is_none() && (self.open.is_some() || self.may_have_run)
+    }
+
     /// Whether it has ended with an error other than a cancellation.
     pub(crate) fn has_failed(&self) -> bool {
         matches!(&self.result, Some(Err(error)) if *error != StepError::Cancelled)
@@ -211,15 +216,13 @@ impl History {
                 (self.failed_step() == Ok((step, attempt)))
                     .then_some(Entry::Settled { step, output: None })
             }
-            Command::Fund(funds) if self.start.is_some() && self.takes_funds() => {
-                (!self.has_funds(&funds)).then_some(Entry::Funded(funds))
-            }
-            _ if self.start.is_none() || self.end.is_some() => None,
+            _ if self.start.is_none() || !self.may_go_on() => None,
+            Command::Fund(funds) => (!self.has_funds(&funds)).then_some(Entry::Funded(funds)),
             Command::Signal(signal) => {
                 (!self.has_seen(&signal)).then_some(Entry::Signalled(signal))
             }
+            _ if self.end.is_some() => None,
             Command::Cancel => (!self.cancelled).then_some(Entry::Cancelled),
-            Command::Fund(_) => None,
             Command::ChildEnded { step, child, result, spent, at, exception } => {
                 let progress = self.progress(step);
                 (progress.open.is_some() && progress.child == Some(child))

@@ -8,7 +8,7 @@ use super::driver::Workflows;
 use super::execution::Execution;
 use super::flow::{Flow, Workflow};
 use super::format::StepError;
-use crate::codec::{decode, encode_result};
+use crate::codec::{decode, encode_result, readable};
 use crate::error::{catch_panic, storable};
 use crate::host::{Host, host};
 
@@ -28,20 +28,40 @@ async fn run_code<W: Workflow>(execution: Arc<Execution>) {
     };
     let mut flow = Flow::new(execution.clone());
     let result = match catch_panic(W::run(&mut flow, input)).await {
-        Ok(result) => result.and_then(|output| Ok(encode_result(&output)?)),
+        Ok(result) => result.and_then(|output| Ok(readable::<W::Output>(encode_result(&output)?)?)),
         Err(panic) => execution.code_failed(&panic).await,
     };
+    flow.check_awaited().await;
     execution.check_last(flow.steps, "ends before it").await;
     execution.end_children(&flow.spawned).await;
-    let is_cancelled = execution.state().history.cancelled;
-    execution.conclude(result.map_err(|fault| error_of(&fault, is_cancelled)), None);
+    warn_of_unjoined(&flow);
+    execution.conclude(result.map_err(|fault| error_of(&fault, &execution)), None);
 }
 
-/// A fault is only text, in which the code may have wrapped the cancellation that it has got.
-fn error_of(fault: &Fault, is_cancelled: bool) -> StepError {
-    let text = fault.to_string();
-    if is_cancelled && text.contains(&StepError::Cancelled.to_string()) {
-        return StepError::Cancelled;
+/// A child that was not cancelled in time has had effects of which the code knows nothing.
+fn warn_of_unjoined(flow: &Flow) {
+    for step in flow.spawned.iter().filter(|step| !flow.joined.contains(step)) {
+        let progress = flow.execution.state().history.progress(*step);
+        let ending = match (progress.child, progress.result) {
+            (Some(_), Some(Ok(_))) => "has completed",
+            (Some(_), Some(Err(error))) if error != StepError::Cancelled => "has failed",
+            _ => continue,
+        };
+        flow.execution
+            .warn(&format!("the child of step {step} {ending}, but the code has not joined it"));
     }
-    StepError::Failed(storable(&text))
+}
+
+/// A fault is only text, in which the code may have wrapped the cancellation that it has got. Whatever else that
+/// text says stays as a warning.
+fn error_of(fault: &Fault, execution: &Execution) -> StepError {
+    let (text, cancellation) = (storable(&fault.to_string()), StepError::Cancelled.to_string());
+    let is_cancelled = execution.state().history.cancelled;
+    if !is_cancelled || !text.contains(&cancellation) {
+        return StepError::Failed(text);
+    }
+    if text != cancellation {
+        execution.warn(&format!("after the cancellation, its code has ended with: {text}"));
+    }
+    StepError::Cancelled
 }

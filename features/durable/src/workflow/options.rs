@@ -52,7 +52,12 @@ impl Options {
     /// Whether the step may have had an effect that the code has to learn of (DSO-1).
     pub(super) fn owes_outcome(&self, progress: &Progress) -> bool {
         let may_have_run = progress.open.is_some() || progress.may_have_run;
-        may_have_run && (self.once || self.calls_entity || progress.child.is_some())
+        may_have_run && (self.reports_outcome() || progress.child.is_some())
+    }
+
+    /// Whether a step with a body goes on until it has its outcome, once it has begun.
+    pub(super) fn reports_outcome(&self) -> bool {
+        self.once || self.calls_entity
     }
 
     /// Returns the pause before a retry, given the number of earlier retries.

@@ -31,6 +31,7 @@ mod continuations;
 #[cfg(feature = "test-util")]
 mod crash_points;
 mod deploys;
+mod effects;
 mod entities;
 mod exclusive;
 mod faults;

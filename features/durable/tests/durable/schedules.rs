@@ -102,6 +102,29 @@ async fn an_open_run_keeps_the_next_from_starting_as_the_schedule_says() {
 }
 
 #[tokio::test]
+async fn a_backfill_and_a_regular_time_that_are_due_together_do_not_overlap() {
+    static HOURS: AtomicU64 = AtomicU64::new(100);
+    let database = Database::sqlite();
+    let journal = database.journal().await;
+    let hosting =
+        |it: Durable| it.workflow::<Report>().schedules().clock(|| at(HOURS.load(SeqCst)));
+    let node = database.quick_node(hosting).await;
+    let schedule = Schedule::new(&node, "s").overlap(Overlap::Skip);
+    schedule.set::<Report>("0 1 * * *", 0).await.unwrap();
+    schedule.backfill(at(0), at(30)).await.unwrap();
+    let first = node.workflow::<Report>("s/2027-03-01T01:00:00Z");
+    eventually(async || first.signal("done", 1).await.is_ok()).await;
+    in_time(first.result()).await.unwrap();
+
+    HOURS.store(122, SeqCst);
+    let now_ms = 1_000 * (MARCH + 122 * 3_600) as i64;
+    eventually(async || journal.overview(10).await.unwrap().schedules[0].next_ms > now_ms).await;
+    let started = "SELECT (SELECT count(*) FROM mobula_actor WHERE kind = 'test.report/1' AND status IN ('running', 'waiting'))
+        + (SELECT count(*) FROM mobula_message WHERE kind = 'test.report/1')";
+    assert_eq!(database.query(started), 1);
+}
+
+#[tokio::test]
 async fn a_backfill_ends_with_the_times_that_it_was_meant_for() {
     static HOURS: AtomicU64 = AtomicU64::new(100);
     let database = Database::sqlite();

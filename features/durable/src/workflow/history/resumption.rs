@@ -28,8 +28,8 @@ impl History {
         failed.map(|(step, progress)| (step, progress.attempts)).ok_or(why)
     }
 
-    /// Whether its budget can be raised, which may also be what a failed workflow needs to continue.
-    pub(crate) fn takes_funds(&self) -> bool {
+    /// Whether it is open, or has failed and can be retried. Funds and stored signals then still count.
+    pub(crate) fn may_go_on(&self) -> bool {
         self.end.is_none() || self.failed_step().is_ok()
     }
 

@@ -19,7 +19,6 @@ use super::protocol::{Action, Reached};
 use super::waits::OpenWaits;
 use super::workers::Worker;
 use crate::codec::{Name, encode};
-use crate::entity::answers;
 use crate::limits::CONCURRENT_STEPS_MAX;
 use crate::time::Millis;
 use crate::workflow::execution::{Execution, State};
@@ -77,8 +76,8 @@ impl<'a> OpenSteps<'a> {
             let has_body = step.action.has_body();
             step.options.calls_entity = matches!(step.action, Action::Call { .. });
             let reports = match step.action {
-                Action::Run => step.options.once,
-                Action::Call { .. } | Action::Child { .. } | Action::Retired => true,
+                Action::Run | Action::Call { .. } => step.options.reports_outcome(),
+                Action::Child { .. } | Action::Retired => true,
                 Action::Sleep { .. } | Action::Signal { .. } | Action::Now => false,
             };
             let is_withdrawn = reports.then(Arc::default);
@@ -108,9 +107,7 @@ impl<'a> OpenSteps<'a> {
         for &step in steps {
             let progress = self.execution.state().history.progress(step);
             let Some(open) = self.open.get(&step) else { continue };
-            let has_begun =
-                progress.result.is_none() && (progress.open.is_some() || progress.may_have_run);
-            match open.is_withdrawn.as_ref().filter(|_| has_begun) {
+            match open.is_withdrawn.as_ref().filter(|_| progress.is_under_way()) {
                 Some(is_withdrawn) if is_withdrawn.swap(true, Ordering::Relaxed) => {}
                 Some(_) => self.execution.state().cancel_children(&[step]),
                 None => {
@@ -238,10 +235,8 @@ impl<'a> OpenSteps<'a> {
                 Action::Run => drop(step.run(&|run| attempt(worker, number, run), &check).await),
                 Action::Call { kind, key, invocation } => {
                     let entity = Name { kind, name: key };
-                    drop(step.run(&|run| call(worker, &entity, &invocation, run), &check).await);
-                    let release =
-                        answers::release(&execution.runtime, &entity, &execution.key(number));
-                    execution.state().statements.push(release);
+                    let body = |run| call(worker, &entity, &invocation, run);
+                    drop(step.call_entity(&entity, &body, &check).await);
                 }
                 Action::Sleep { .. } | Action::Signal { .. } => {
                     let deadline = deadline.unwrap_or(Millis::MAX);
