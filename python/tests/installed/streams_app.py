@@ -3,6 +3,7 @@
 import json
 import os
 import random
+from copy import deepcopy
 from dataclasses import dataclass, field
 from math import inf
 from pathlib import Path
@@ -88,9 +89,11 @@ def loop(cls, key_field, keep, events):
         ctx.wake_at = lambda at: later.append((timers.add, (max(at, time + 1), key)))
         ctx.cancel_wake = lambda at: later.append((timers.discard, (at, key)))
         ctx.forget = lambda: later.append((forget, key))
+        before = deepcopy(actors[key])
         try:
             handler(actors[key], *event, ctx)
         except ValueError:
+            actors[key] = before
             return
         for function, argument in later:
             function(argument)

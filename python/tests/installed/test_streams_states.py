@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, Optional, Union
 import numpy
 from mobula import streams
 from mobula._durable.readers import Mismatch
-from mobula._streams.events import encode_plain
+from mobula._streams.events import Events, decode, encode_plain
 from mobula._streams.stage import Stage
 from mobula._streams.states import annotations_in, codec_of
 
@@ -58,7 +58,8 @@ def stage_with(cls, state):
 
 def after_an_event(stage):
     details = {"watermark": 1, "until": 1, "unusual": [], "skipped_timers": [], "checked_keys": []}
-    stage.run([None], ["anna"], [1], {"span": 0, "windows": 0}, **details)
+    lateness = {"span": 0, "windows": 0, "results": 0}
+    stage.run(Events([b"null"], decode), ["anna"], [1], lateness, False, None, **details)
     return json.loads(stage.save(None)[0])
 
 

@@ -114,6 +114,41 @@ async fn expired_messages_and_a_replaced_stream_are_passed_only_on_request() {
 }
 
 #[tokio::test]
+async fn a_stream_that_was_created_anew_is_told_from_the_old_one() {
+    let Some(server) = Server::start().await else { return };
+    let input = server.input("SHOP", &[]);
+    server.send("shop.paid", ["a"]).await;
+    let (identity, mut reader) = (input.identity().await.unwrap(), open(&input, None).await);
+    assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["a"]);
+    assert_eq!(input.identity().await.unwrap(), identity);
+
+    let config = server.context.get_stream("SHOP").await.unwrap().cached_info().config.clone();
+    server.context.delete_stream("SHOP").await.unwrap();
+    server.context.create_stream(config).await.unwrap();
+    server.send("shop.paid", ["b", "c"]).await;
+    assert_ne!(input.identity().await.unwrap(), identity);
+    assert!(fault_with(&mut *reader, "created anew").await.is_permanent());
+}
+
+#[tokio::test]
+async fn the_position_of_a_quiet_subject_passes_the_messages_of_others() {
+    let Some(server) = Server::start().await else { return };
+    let input = server.input("SHOP", &[("subject", "shop.refund")]);
+    server.send("shop.refund", ["a"]).await;
+    let mut reader = open(&input, None).await;
+    assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["a"]);
+    server.send("shop.view", 1..=5).await;
+    let position = eventually(async || {
+        reader.fetch(0, 1).await.unwrap();
+        reader.past_gap(0).filter(|position| position == "7")
+    })
+    .await;
+    server.purge_before(6).await;
+    server.send("shop.refund", ["b"]).await;
+    assert_eq!(texts(&read(&mut *open(&input, Some(&position)).await, 0, 1).await), ["b"]);
+}
+
+#[tokio::test]
 async fn messages_that_expire_ahead_of_a_slow_reader_are_noticed() {
     let Some(server) = Server::start().await else { return };
     server.send("shop.paid", 1..=4_000).await;

@@ -72,3 +72,45 @@ async fn a_deploy_replaces_the_coordinator_without_repeating_a_call() {
     assert_eq!(new.stream(NAME).read::<Total>("a").await.unwrap().unwrap().state.sum, 7);
     new.stop().await;
 }
+
+/// CT-5.
+#[cfg(feature = "postgres")]
+#[tokio::test(flavor = "multi_thread")]
+async fn the_old_workers_answer_reads_while_a_node_joins_and_while_the_coordinator_is_replaced() {
+    use mobula_node::testing::eventually;
+
+    use crate::support::{Total, sales, totals};
+
+    let Some(server) = test_support::Postgres::for_test() else { return };
+    let (url, cluster, topic) = (server.database(), Cluster::new(), Topic::new(1));
+    let start = async |seeds: Vec<String>| {
+        let journal = mobula_durable::Journal::open(&url).await.unwrap();
+        let member = cluster.member().join(seeds).durable(Durable::new(journal));
+        start_on(member, totals(sales(&topic))).await
+    };
+    let delay_start = || {
+        let mut log = topic.0.lock();
+        (log.delays_opening, log.openings) = (true, 0);
+    };
+    let read_during_start = async |node: &mobula_node::Node| {
+        eventually(async || topic.0.lock().openings > 0).await;
+        for key in 0..8 {
+            let found = node.stream(NAME).read::<Total>(&key.to_string()).await.unwrap();
+            assert_eq!(found.unwrap().state.sum, key);
+        }
+        topic.0.lock().delays_opening = false;
+    };
+    let old = start(Vec::new()).await;
+    topic.push(0, (0..9).map(|key| (key, key.to_string(), key)));
+    status_when(&old, |status| status.watermark == Some(7)).await;
+
+    delay_start();
+    let new = start(old.addresses()).await;
+    read_during_start(&new).await;
+    status_when(&new, |status| status.nodes == 2 && status.state == StreamState::Running).await;
+
+    delay_start();
+    tokio::join!(old.shut_down(std::time::Duration::from_secs(60)), read_during_start(&new));
+    status_when(&new, |status| status.nodes == 1 && status.state == StreamState::Running).await;
+    new.stop().await;
+}

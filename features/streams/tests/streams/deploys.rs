@@ -83,7 +83,8 @@ async fn neither_a_stage_nor_a_source_is_replaced_silently() {
 
     topic.0.lock().name = "other";
     let node = start(folder.path(), totals(sales(&topic))).await;
-    assert_reason(&node, Stuck, &["it has read topic, which is no longer", "a new name"]).await;
+    assert_reason(&node, Stuck, &["it has read topic, which is no longer", "keeps the state"])
+        .await;
     let refusal = node.stream(NAME).rewind(0, mobula_streams::Rewind::Repeat).await.unwrap_err();
     assert!(refusal.to_string().contains("would not help"), "{refusal}");
     node.stop().await;

@@ -4,17 +4,21 @@ mod bank;
 #[cfg(feature = "postgres")]
 mod changes;
 mod cluster;
+mod declared;
 mod deploys;
 mod files;
+mod generated;
 mod kills;
 mod late;
 mod memory;
+mod mishaps;
 mod order;
 mod records;
 mod restarts;
 #[cfg(feature = "serve")]
 mod services;
 mod shapes;
+mod sources;
 mod stuck;
 mod support;
 mod time;

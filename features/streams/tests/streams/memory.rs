@@ -25,6 +25,9 @@ pub(crate) struct Log {
     /// It has records, but gives none, like a broker with an open transaction.
     pub(crate) holds_back: bool,
     pub(crate) begins_at_end: bool,
+    /// No reader can be opened meanwhile, so a stream stays in its start.
+    pub(crate) delays_opening: bool,
+    pub(crate) openings: usize,
 }
 
 impl Topic {
@@ -101,7 +104,13 @@ impl Input for Topic {
             next: next.collect(),
             random: fastrand::Rng::with_seed(7),
         };
-        Box::pin(async { Ok(Box::new(reader) as _) })
+        self.0.lock().openings += 1;
+        Box::pin(async {
+            while self.0.lock().delays_opening {
+                tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            }
+            Ok(Box::new(reader) as _)
+        })
     }
 }
 

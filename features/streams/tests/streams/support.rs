@@ -74,6 +74,14 @@ pub(crate) async fn finish<T>(folder: &Path, stream: Stream<T>) -> StreamStatus 
     status
 }
 
+/// Runs a stream until it has read so many records in all, and stops it with a checkpoint.
+pub(crate) async fn advance<T>(folder: &Path, stream: Stream<T>, records: u64) -> StreamStatus {
+    let node = start(folder, stream).await;
+    let status = status_when(&node, |status| status.records >= records).await;
+    node.stop().await;
+    status
+}
+
 pub(crate) async fn status_when(
     node: &Node,
     holds: impl Fn(&StreamStatus) -> bool,

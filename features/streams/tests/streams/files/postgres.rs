@@ -177,6 +177,28 @@ async fn the_last_upsert_of_each_field_wins() {
 }
 
 #[tokio::test]
+async fn a_retraction_deletes_its_row_unless_a_later_result_updates_that() {
+    let table = "CREATE TABLE t (id serial, k text, window_end timestamptz, n int, PRIMARY KEY (k, window_end))";
+    let Some(database) = Database::with(table) else { return };
+    let write = async |options: &[(&str, &str)], round, changes: &[(bool, &str, u8)]| {
+        let row = |(_, key, n): &(bool, &str, u8)| {
+            format!(r#"{{"k": "{key}", "window_end": 1000, "n": {n}}}"#)
+        };
+        let rows: Vec<_> = changes.iter().map(row).collect();
+        let mut items = items(&rows.iter().map(String::as_str).collect::<Vec<_>>());
+        items.iter_mut().zip(changes).for_each(|(item, change)| item.is_retraction = change.0);
+        database.output(options).open("test").await.unwrap().write(round, &items).await
+    };
+    let by_primary_key = [("primary_key", "true")];
+    write(&by_primary_key, 1, &[(false, "a", 1), (false, "b", 1)]).await.unwrap();
+    let changes =
+        [(true, "a", 1), (false, "a", 2), (true, "b", 1), (false, "c", 1), (true, "c", 1)];
+    write(&by_primary_key, 2, &changes).await.unwrap();
+    assert_eq!(database.sql("SELECT id, k, n FROM t"), "1|a|2");
+    assert_refused(write(&[("upsert", "k")], 3, &[(true, "a", 2)]).await, "add `window_start`");
+}
+
+#[tokio::test]
 async fn a_refusal_names_its_remedy_and_delivers_nothing() {
     let Some(db) = Database::with("CREATE TABLE t (k int PRIMARY KEY, a varchar(2))") else {
         return;

@@ -1,0 +1,153 @@
+//! Declared stages at their limits, and through deploys. `generated.rs` checks what they compute.
+
+use std::time::Duration;
+
+use mobula_node::testing::eventually;
+use mobula_streams::StreamState::Stuck;
+use mobula_streams::{Change, Count, Millis, Rewind, Source, Stream, StreamsNode};
+use tempfile::tempdir;
+
+use crate::memory::{MemoryTable, Topic};
+use crate::support::*;
+
+/// A key, the start of a window and its count.
+type Counted = (String, Millis, u64);
+
+fn counts(sales: Source<Sale>, length: Millis) -> Stream<Counted> {
+    let windows = sales.group_by("count", |sale| sale.1.clone()).tumbling(length);
+    windows.aggregate(|_| Count(1), |key, it| (key.clone(), it.start, it.value.0))
+}
+
+fn of_a(
+    times: impl IntoIterator<Item = Millis>,
+) -> impl Iterator<Item = (Millis, &'static str, i64)> {
+    times.into_iter().map(|time| (time, "a", 1))
+}
+
+fn starts_and_counts(out: &MemoryTable) -> Vec<(Millis, u64)> {
+    out.rows::<Counted>().into_iter().map(|(_, start, count)| (start, count)).collect()
+}
+
+/// DS-2.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_that_only_appends_gets_each_window_once() {
+    let (topic, out) = (Topic::of(of_a([1, 12, 3, 11, 25])), MemoryTable::new("out"));
+    let status = run(counts(sales(&topic), 10).write(out.sink())).await.unwrap();
+    assert_eq!(starts_and_counts(&out), [(0, 1), (10, 2), (20, 1)]);
+    assert_eq!(status.left_out, 1);
+    assert!(status.warnings[0].contains("changes()"), "{:?}", status.warnings);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_event_corrects_a_roll_up_of_thousands_of_keys() {
+    let keys = |time| (0..3_000).map(move |key| (time, key.to_string(), 1));
+    let topic = Topic::of(keys(1).chain([(11, "0".into(), 1)]).chain(keys(9)));
+    let all = counts(sales(&topic), 10).group_by("all", |_| ()).tumbling(50);
+    let out = MemoryTable::new("out");
+    run(all.aggregate(|it| Count(it.2), |(), it| it.value.0).changes().write(out.sink()))
+        .await
+        .unwrap();
+    assert_eq!(out.rows::<Change<u64>>(), [Change { retracted: false, value: 6_001 }]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_could_not_work_is_refused() {
+    let topic = Topic::of(of_a([1]));
+    let by_key = || sales(&topic).group_by("count", |sale| sale.1.clone());
+    let count = |windows: mobula_streams::Windowed<Sale, String>| {
+        windows.aggregate(|_| Count(1), |_, it| it.value.0)
+    };
+    let appended = || count(by_key().tumbling(10)).write(MemoryTable::new("out").sink());
+    let staged = totals(sales(&topic));
+    for (stream, part) in [
+        (count(by_key().tumbling(0)), "from 1 ms"),
+        (count(by_key().hopping(10, 20)), "not every 20 ms"),
+        (count(by_key().hopping(1_000_003, 1_000)), "divisor"),
+        (count(by_key().days("Mars/Olympus")), "no time zone"),
+        (
+            count(by_key().sessions(5)).group_by("top", |_| ()).top(1, |it| *it).map(|it| it.value),
+            "sessions",
+        ),
+        (appended().lateness(Duration::from_secs(1)), "out cannot take a result back"),
+        (sales(&topic).join("join", staged, (|_| (), |_| ()), 5, |_, _| 0), "other side of a join"),
+        (sales(&topic).map(|_| 0).changes().map(|it| it.value), "has no effect"),
+    ] {
+        let refusal = run(stream).await.unwrap_err().to_string();
+        assert!(refusal.contains(part), "{refusal}");
+    }
+}
+
+/// DS-3.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_window_begins_anew_only_on_request_and_withholds_its_first() {
+    let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
+    topic.push(0, of_a([1, 12, 15]));
+    advance(folder.path(), counts(sales(&topic), 10).write(out.sink()), 3).await;
+    topic.push(0, of_a([21, 22, 45]));
+    topic.close();
+    let node = start(folder.path(), counts(sales(&topic), 20).write(out.sink())).await;
+    assert_reason(&node, Stuck, &["windows of 10 ms", "windows of 20 ms", "deletes that state"])
+        .await;
+    node.stream(NAME).accept().await.unwrap();
+    assert_eq!(node.stream(NAME).finished().await.unwrap().left_out, 1);
+    assert_eq!(starts_and_counts(&out), [(0, 1), (20, 2), (40, 1)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_longer_lateness_does_not_bring_a_dropped_window_back() {
+    let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
+    let stream = |lateness| {
+        counts(sales(&topic), 10)
+            .changes()
+            .write(out.sink())
+            .lateness(Duration::from_millis(lateness))
+    };
+    topic.push(0, of_a([1, 2, 31]));
+    advance(folder.path(), stream(0), 3).await;
+    topic.push(0, of_a([3]));
+    topic.close();
+    assert_eq!(finish(folder.path(), stream(1_000)).await.left_out, 1);
+    assert_eq!(
+        out.rows::<Change<Counted>>().iter().map(|it| it.value.2).collect::<Vec<_>>(),
+        [2, 1]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewind_withholds_the_windows_that_begin_before_it_in_all_stages() {
+    // The broker's timestamp of a record is its offset.
+    let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
+    topic.push(0, of_a(0..=61));
+    let twenties = counts(sales(&topic), 10).group_by("twenty", |it| it.0.clone()).tumbling(20);
+    let stream =
+        twenties.aggregate(|it| Count(it.2), |key, it| (key.clone(), it.start, it.value.0));
+    let node = start(folder.path(), stream.write(out.sink())).await;
+    out.at_least::<Counted>(3).await;
+    node.stream(NAME).rewind(25, Rewind::Repeat).await.unwrap();
+    out.at_least::<Counted>(4).await;
+    assert_eq!(starts_and_counts(&out), [(0, 20), (20, 20), (40, 20), (40, 20)]);
+    status_when(&node, |status| status.left_out == 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lookup_follows_its_file() {
+    let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
+    let file = folder.path().join("names.jsonl");
+    std::fs::write(&file, "[\"a\", \"old\"]\nbroken\n[\"a\", \"twin\"]\n").unwrap();
+    let table = Source::<(String, String)>::json_lines(&file);
+    let named = sales(&topic)
+        .lookup(table, (|it| it.1.clone(), |it| it.0.clone()), |_, row| row.map(|it| it.1.clone()));
+    let node = start(folder.path(), named.write(out.sink())).await;
+    topic.push(0, [(1, "a", 1), (2, "b", 1), (3, "a", 1)]);
+    assert_eq!(out.at_least::<Option<String>>(2).await[..2], [Some("old".into()), None]);
+    status_when(&node, |status| status.warnings.iter().any(|it| it.contains("leaves 2 rows")))
+        .await;
+
+    std::fs::write(&file, "[\"a\", \"new\"]\n").unwrap();
+    let times = std::cell::Cell::new(3);
+    eventually(async || {
+        topic.push(0, of_a([times.replace(times.get() + 1)]));
+        out.rows::<Option<String>>().last() == Some(&Some("new".into()))
+    })
+    .await;
+}

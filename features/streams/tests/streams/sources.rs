@@ -1,0 +1,83 @@
+//! One source can be moved, dropped or replaced, and the state stays.
+
+use mobula_streams::StreamState::{Finished, Stuck};
+use mobula_streams::{Source, StreamsNode};
+use tempfile::tempdir;
+
+use crate::memory::{MemoryTable, Topic};
+use crate::support::*;
+
+async fn total(node: &mobula_node::Node) -> i64 {
+    node.stream(NAME).finished().await.unwrap();
+    node.stream(NAME).read::<Total>("a").await.unwrap().unwrap().state.sum
+}
+
+/// SS-1.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_continues_where_it_was_in_any_place_and_after_a_rollback() {
+    let (views, likes, folder) =
+        (Topic::of([(1, "a", 1)]), Topic::of([(2, "a", 10)]), tempdir().unwrap());
+    likes.0.lock().name = "likes";
+    finish(folder.path(), totals(sales(&views))).await;
+    finish(folder.path(), totals(sales(&likes).merge(sales(&views)))).await;
+
+    let node = start(folder.path(), totals(sales(&views))).await;
+    assert_reason(&node, Stuck, &["it has read likes"]).await;
+    views.push(0, [(3, "a", 100)]);
+    node.stream(NAME).accept().await.unwrap();
+    assert_eq!(total(&node).await, 111);
+    node.stop().await;
+
+    likes.push(0, [(4, "a", 1_000)]);
+    let node = start(folder.path(), totals(sales(&views).merge(sales(&likes)))).await;
+    assert_eq!(total(&node).await, 1_111);
+    node.stop().await;
+    assert_reason(
+        &start(folder.path(), totals(sales(&views))).await,
+        Stuck,
+        &["it has read likes"],
+    )
+    .await;
+}
+
+/// SS-2.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reset_moves_only_its_source() {
+    let (views, likes) = (Topic::of([(1, "a", 1)]), Topic::of([(2, "a", 10), (3, "a", 100)]));
+    likes.0.lock().name = "likes";
+    let folder = tempdir().unwrap();
+    let node = start(folder.path(), totals(sales(&views).merge(sales(&likes)))).await;
+    let stream = node.stream(NAME);
+    assert_eq!(total(&node).await, 111);
+    stream.reset("likes", Some(1)).await.unwrap();
+    assert_eq!(total(&node).await, 211);
+    stream.reset("likes", None).await.unwrap();
+    assert_eq!(total(&node).await, 321);
+    let refusal = stream.reset("shares", None).await.unwrap_err().to_string();
+    assert!(refusal.contains("\"topic\", \"likes\""), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_was_replaced_is_read_from_its_start_on_request() {
+    let folder = tempdir().unwrap();
+    let file = folder.path().join("sales.jsonl");
+    let stream = || totals(Source::<Sale>::json_lines(&file).time(|sale| sale.0));
+    std::fs::write(&file, "[1, \"a\", 1]\n").unwrap();
+    finish(folder.path(), stream()).await;
+    std::fs::write(&file, "[2, \"a\", 20]\n").unwrap();
+    let node = start(folder.path(), stream()).await;
+    assert_reason(&node, Stuck, &["replaced", "reads that source from its start"]).await;
+    node.stream(NAME).accept().await.unwrap();
+    assert_eq!(total(&node).await, 21);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_record_in_seconds_can_be_skipped() {
+    let topic = Topic::of([(1_600_000_000, "a", 1), (1_600_000_000_000_i64, "a", 2)]);
+    let (out, folder) = (MemoryTable::new("out"), tempdir().unwrap());
+    let node = start(folder.path(), totals(sales(&topic)).write(out.sink())).await;
+    assert_reason(&node, Stuck, &["looks like seconds", "offset 0"]).await;
+    node.stream(NAME).skip().await.unwrap();
+    assert_eq!(status_when(&node, |status| status.state == Finished).await.bad, 1);
+    assert_eq!(out.rows::<i64>(), [2]);
+}
