@@ -68,6 +68,8 @@ pub(crate) const ATTEMPTS: &[(&str, Needs, Attempt)] = attempts! {
         => has_reached_the_stream(member.stream("totals").skip().await, "not stuck");
     "rewind a stream" needs End
         => has_reached_the_stream(member.stream("totals").rewind(0, Rewind::Repeat).await, "time");
+    "reset a source" needs End
+        => has_reached_the_stream(member.stream("totals").reset("none", None).await, "no source");
 };
 
 /// The stream of the shop is not stuck and reads a file, so it has its own reason to decline.

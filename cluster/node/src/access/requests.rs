@@ -206,7 +206,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
         (&["Status", "Ask.Read"], Right(Message), Ordinary),
         (&["Released"], Right(Start), Ordinary),
         (&["StartSite"], Right(Start), DestroysState),
-        (&["Ask.Repair", "Ask.Rewind"], Right(End), DestroysState),
+        (&["Ask.Repair", "Ask.Rewind", "Ask.Reset"], Right(End), DestroysState),
     ]),
     ("mobula.streams.site/2", &[(&["Connect", "Frame", "End"], Right(Start), DestroysState)]),
     ("mobula.streams.worker/1", CODE),

@@ -97,8 +97,9 @@ async fn an_entity_keeps_its_answer_for_as_long_as_the_workflow_can_be_retried()
     let paid = async || node.entity::<Card>("1").call(|reply| CardMsg::Pay(0, reply)).await;
     assert_eq!(paid().await, Ok(500));
 
-    let kept_until =
-        (SystemTime::now() + Duration::from_hours(7 * 24)).duration_since(SystemTime::UNIX_EPOCH).unwrap();
+    let kept_until = (SystemTime::now() + Duration::from_hours(7 * 24))
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap();
     assert!(
         database.query("SELECT min(expires_at) FROM mobula_answer") > kept_until.as_millis() as i64
     );

@@ -12,6 +12,9 @@ pub(crate) const ANSWER_LIFETIME: Duration = Duration::from_secs(1);
 /// How long a broker may be silent before that is reported.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
 
+/// The cause for a source that its server has replaced.
+pub(crate) const CREATED_ANEW: &str = "it was deleted and created anew";
+
 /// Where a stream begins that has never read its source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Start {

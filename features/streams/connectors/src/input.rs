@@ -64,10 +64,15 @@ pub trait Input: Send + Sync + 'static {
         Box::pin(async { Ok(1) })
     }
 
-    /// Returns what tells the source from an earlier one of the same name, if its server says that. This must
-    /// not block its thread.
-    fn identity(&self) -> Outcome<'_, Option<String>> {
+    /// Returns what tells the source from a later one of the same name, if anything does. It fails with
+    /// [`replaced`] if an earlier answer does not fit any more. This must not block its thread.
+    fn identify<'a>(&'a self, _earlier: Option<&'a str>) -> Outcome<'a, Option<String>> {
         Box::pin(async { Ok(None) })
+    }
+
+    /// Returns after how long without a reader it drops records unnoticed, as compaction does with tombstones.
+    fn outage_max(&self) -> Option<Duration> {
+        None
     }
 
     /// Whether its options say that a stream goes on by itself if records are lost or the source is replaced.

@@ -194,6 +194,9 @@ impl Term {
         }
         // Their callers ask again, and so reach whoever can answer.
         self.parked.clear();
+        if result.is_ok() && shared.leaving.initialized() {
+            return store.identify_sources(&shared.graph).await;
+        }
         result
     }
 

@@ -118,15 +118,15 @@ async fn a_stream_that_was_created_anew_is_told_from_the_old_one() {
     let Some(server) = Server::start().await else { return };
     let input = server.input("SHOP", &[]);
     server.send("shop.paid", ["a"]).await;
-    let (identity, mut reader) = (input.identity().await.unwrap(), open(&input, None).await);
+    let (identity, mut reader) = (input.identify(None).await.unwrap(), open(&input, None).await);
     assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["a"]);
-    assert_eq!(input.identity().await.unwrap(), identity);
+    assert_eq!(input.identify(identity.as_deref()).await.unwrap(), identity);
 
     let config = server.context.get_stream("SHOP").await.unwrap().cached_info().config.clone();
     server.context.delete_stream("SHOP").await.unwrap();
     server.context.create_stream(config).await.unwrap();
     server.send("shop.paid", ["b", "c"]).await;
-    assert_ne!(input.identity().await.unwrap(), identity);
+    assert!(input.identify(identity.as_deref()).await.unwrap_err().to_string().contains("anew"));
     assert!(fault_with(&mut *reader, "created anew").await.is_permanent());
 }
 

@@ -1,5 +1,7 @@
 //! Where a new or a rewound stream begins.
 
+use std::time::SystemTime;
+
 use mobula_connectors::Input;
 use mobula_node::testing::eventually;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
@@ -63,4 +65,22 @@ async fn retention_may_overtake_a_new_stream_only_within_its_backlog() {
     topic.broker().expire("events", 0, 4);
     let mut reader = open(&topic.input(), Some(&first.position)).await;
     assert!(fault_with(&mut *reader, "offsets 1 to 3").await.is_permanent());
+}
+
+#[tokio::test]
+async fn a_topic_that_was_created_anew_is_told_from_one_that_has_grown_or_expired() {
+    let rows = [("k", Some("a")); 3];
+    let old = Topic::on_test_broker(1);
+    old.send_rows(NEW_YEAR, &rows);
+    let identity = old.input().identify(None).await.unwrap();
+    let later = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 + 1;
+    old.send_rows(later, &rows);
+    assert!(old.input().identify(identity.as_deref()).await.is_ok());
+    old.broker().expire("events", 0, 5);
+    assert!(old.input().identify(identity.as_deref()).await.is_ok());
+
+    let new = Topic::on_test_broker(1);
+    new.send_rows(later, &[rows, rows].concat());
+    let refusal = new.input().identify(identity.as_deref()).await.unwrap_err();
+    assert!(refusal.to_string().contains("created anew"), "{refusal}");
 }

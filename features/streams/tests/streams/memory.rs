@@ -28,6 +28,7 @@ pub(crate) struct Log {
     /// No reader can be opened meanwhile, so a stream stays in its start.
     pub(crate) delays_opening: bool,
     pub(crate) openings: usize,
+    pub(crate) outage_max: Option<std::time::Duration>,
 }
 
 impl Topic {
@@ -68,6 +69,10 @@ impl Input for Topic {
 
     fn ends(&self) -> bool {
         self.0.lock().is_closed
+    }
+
+    fn outage_max(&self) -> Option<std::time::Duration> {
+        self.0.lock().outage_max
     }
 
     fn partitions(&self) -> Outcome<'_, u32> {

@@ -81,3 +81,13 @@ async fn a_first_record_in_seconds_can_be_skipped() {
     assert_eq!(status_when(&node, |status| status.state == Finished).await.bad, 1);
     assert_eq!(out.rows::<i64>(), [2]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_that_outlasts_the_tombstones_of_a_table_has_a_warning() {
+    let (topic, folder) = (Topic::of([(1, "a", 1)]), tempdir().unwrap());
+    for (hours, is_warned) in [(0, false), (1, false), (0, true)] {
+        topic.0.lock().outage_max = Some(std::time::Duration::from_hours(hours));
+        let warnings = finish(folder.path(), totals(sales(&topic))).await.warnings;
+        assert_eq!(warnings.iter().any(|it| it.contains("tombstones")), is_warned);
+    }
+}

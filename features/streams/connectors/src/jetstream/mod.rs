@@ -42,8 +42,10 @@ impl Input for JetStreamInput {
         self.0.set(option, value)
     }
 
-    fn identity(&self) -> Outcome<'_, Option<String>> {
-        Box::pin(async { Ok(Some(pull::identity(self.0.connect().await?.cached_info()))) })
+    fn identify<'a>(&'a self, earlier: Option<&'a str>) -> Outcome<'a, Option<String>> {
+        Box::pin(
+            async move { pull::identify(self.0.connect().await?.cached_info(), earlier).map(Some) },
+        )
     }
 
     fn tolerates_loss(&self) -> bool {

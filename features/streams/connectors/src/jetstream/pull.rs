@@ -7,14 +7,15 @@ use std::mem;
 use std::time::{Duration, Instant};
 
 use async_nats::jetstream::consumer::{DeliverPolicy, PullConsumer};
-use async_nats::jetstream::stream::Info;
+use async_nats::jetstream::stream::{Info, Stream};
 use futures::TryStreamExt;
 use mobula_actors::Fault;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
+use super::sequences;
 use super::settings::Settings;
-use crate::broker::{Place, SILENCE_MAX, records_lost, records_passed};
+use crate::broker::{CREATED_ANEW, Place, SILENCE_MAX, records_lost, records_passed};
 use crate::{Record, check_size, replaced};
 
 /// The size that a batch aims at, and the least and the greatest number of messages that it asks for.
@@ -49,7 +50,7 @@ pub(super) struct Puller {
     /// See [`Batch::passed`].
     passed: Option<u64>,
     backlog_end: Option<u64>,
-    /// The [`identity`] of the stream, once the server has answered.
+    /// What [`identify`] has returned, once the server has answered.
     identity: Option<String>,
     warnings: Vec<String>,
 }
@@ -113,9 +114,7 @@ impl Puller {
                 checked_at = Instant::now();
                 if after.is_none() {
                     self.needed = self.needed.map(|needed| needed.max(known_end));
-                    if self.next.is_some_and(|next| next < known_end) && cursor.has_all().await? {
-                        self.passed = Some(known_end);
-                    }
+                    self.pass_other_subjects(&stream, known_end).await?;
                 }
             }
             self.next = after.or(self.next);
@@ -129,6 +128,16 @@ impl Puller {
         }
     }
 
+    /// Moves [`Batch::passed`] to a former end of the stream, if no message of the subject has come since the
+    /// last record. An empty batch does not prove that.
+    async fn pass_other_subjects(&mut self, stream: &Stream, end: u64) -> Result<(), Fault> {
+        let from = self.next.map(|next| self.passed.unwrap_or(0).max(next)).filter(|it| *it < end);
+        if from.is_some() && sequences::pending(&self.settings, stream, from).await? == 0 {
+            self.passed = Some(end);
+        }
+        Ok(())
+    }
+
     /// Returns the first sequence number that is needed and that a batch lacks.
     fn first_missing(&self, batch: &Batch) -> Option<u64> {
         let first = self.needed.or_else(|| batch.records.front().map(|it| it.offset))?;
@@ -137,9 +146,7 @@ impl Puller {
 
     /// Fails if a sequence number lies outside of the stream, unless that loss is acceptable.
     fn check(&mut self, stream: &Info, needed: Option<u64>) -> Result<(), Fault> {
-        if *self.identity.get_or_insert_with(|| identity(stream)) != identity(stream) {
-            return Err(replaced("it was deleted and created anew"));
-        }
+        self.identity = Some(identify(stream, self.identity.as_deref())?);
         let (first, end) = (stream.state.first_sequence, stream.state.last_sequence + 1);
         let Some(needed) = needed.filter(|it| !(first..=end).contains(it)) else { return Ok(()) };
         let cause = if needed < first {
@@ -161,13 +168,6 @@ impl Puller {
 }
 
 impl Cursor {
-    /// Whether it has got every message of its subject that the stream has had so far. An empty batch does not
-    /// prove that.
-    async fn has_all(&mut self) -> Result<bool, Fault> {
-        let info = answer(self.consumer.info()).await?;
-        Ok(info.num_pending == 0 && info.delivered.consumer_sequence == self.deliveries)
-    }
-
     async fn batch(&mut self) -> Result<Batch, Fault> {
         let (asked_at, request) = (Instant::now(), self.consumer.fetch());
         let mut messages = answer(request.max_messages(self.batch_records).messages()).await?;
@@ -194,9 +194,13 @@ impl Cursor {
     }
 }
 
-/// Returns the time at which a stream was created.
-pub(super) fn identity(stream: &Info) -> String {
-    stream.created.unix_timestamp_nanos().to_string()
+/// Implements [`Input::identify`](crate::Input::identify) with the time at which a stream was created.
+pub(super) fn identify(stream: &Info, earlier: Option<&str>) -> Result<String, Fault> {
+    let created = stream.created.unix_timestamp_nanos().to_string();
+    match earlier.is_none_or(|earlier| earlier == created) {
+        true => Ok(created),
+        false => Err(replaced(CREATED_ANEW)),
+    }
 }
 
 pub(super) fn from_sequence(next: Option<u64>) -> DeliverPolicy {

@@ -1,4 +1,4 @@
-//! Asks the server for sequence numbers, each time through a connection of its own.
+//! Asks the server for sequence numbers, mostly through a connection of its own.
 
 use std::time::Duration;
 
@@ -38,10 +38,19 @@ pub(super) async fn at(settings: &Settings, time: i64) -> Result<Position, Fault
 pub(super) async fn lag(settings: &Settings, next: Option<u64>) -> Result<u64, Fault> {
     let stream = settings.connect().await?;
     if settings.get("subject").is_some() {
-        return Ok(ask(settings, &stream, from_sequence(next)).await?.num_pending);
+        return pending(settings, &stream, next).await;
     }
     let state = &stream.cached_info().state;
     Ok((state.last_sequence + 1).saturating_sub(next.unwrap_or(0)).min(state.messages))
+}
+
+/// Like [`lag`], through a connection that is open, and exact.
+pub(super) async fn pending(
+    settings: &Settings,
+    stream: &Stream,
+    next: Option<u64>,
+) -> Result<u64, Fault> {
+    Ok(ask(settings, stream, from_sequence(next)).await?.num_pending)
 }
 
 /// Only a consumer knows which messages follow a time or match a subject.

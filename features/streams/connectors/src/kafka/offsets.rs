@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::iter;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use mobula_actors::Fault;
 use rdkafka::consumer::Consumer;
@@ -11,8 +11,8 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::client::{CAUSE_WAIT, CONNECT_TIMEOUT, KafkaConsumer, Topic, serve};
 use super::remedies;
-use crate::Position;
-use crate::broker::{Place, Start};
+use crate::broker::{CREATED_ANEW, Place, Start};
+use crate::{Position, replaced};
 
 /// An offset for each partition.
 pub(super) type Offsets = BTreeMap<u32, u64>;
@@ -39,6 +39,13 @@ impl Inquiry {
     fn list(&self, which: Offset) -> Result<Offsets, Fault> {
         list(&self.consumer, &self.topic, &self.partitions, which, CONNECT_TIMEOUT)
             .map_err(|error| explain(&self.consumer, error, remedies::NO_LEADER))
+    }
+
+    /// Returns where the records from a time on begin, or else where their partition ends.
+    fn at(&self, time: i64) -> Result<Offsets, Fault> {
+        let mut offsets = self.list(Offset::End)?;
+        offsets.extend(self.list(Offset::Offset(time))?);
+        Ok(offsets)
     }
 
     fn committed(&self) -> Result<Offsets, Fault> {
@@ -71,6 +78,26 @@ pub(super) fn positions(topic: &Topic, start: &Start) -> Result<Vec<(u32, Positi
         Start::Time(time) => backlog_from(Offset::Offset((*time).max(0))),
         Start::Group(group) => positions_of_group(topic, group),
     }
+}
+
+/// Implements [`Input::identify`](crate::Input::identify) with the present time and its offsets, because the
+/// client has no id of a topic. Retention and compaction only move the offsets of a time up, so if they have all
+/// moved down, this is another topic.
+pub(super) fn identify(topic: &Topic, earlier: Option<String>) -> Result<Option<String>, Fault> {
+    let inquiry = Inquiry::open(topic, &[COMMITTED])?;
+    let landmark =
+        earlier.as_deref().and_then(|it| serde_json::from_str::<(i64, Offsets)>(it).ok());
+    // A broker that cannot search by time is read all the same.
+    if let Some((time, mut former)) = landmark
+        && let Ok(present) = inquiry.at(time)
+    {
+        former.retain(|_, offset| *offset > 0);
+        if !former.is_empty() && former.iter().all(|(number, it)| present.get(number) < Some(it)) {
+            return Err(replaced(CREATED_ANEW));
+        }
+    }
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+    Ok(inquiry.at(now).ok().and_then(|it| serde_json::to_string(&(now, it)).ok()).or(earlier))
 }
 
 /// Returns how many offsets follow each position, also behind an open transaction.

@@ -69,14 +69,17 @@ impl KafkaReader {
         let queue = self.session.queues.get(&partition).ok_or_else(|| not_assigned(partition))?;
         let end = self.ends.of(partition);
         // The first position of a new partition needs the end of its backlog.
-        let limit = if end.is_some() || lane.backlog_end.is_some() { limit } else { 0 };
+        let is_ready = end.is_some() || lane.backlog_end.is_some();
+        // Further records would move event time past those in partitions that nobody reads yet.
+        let has_grown = self.ends.has_grown();
+        let limit = if is_ready && !has_grown { limit } else { 0 };
         let records = lane.take(queue, &self.session.consumer, limit);
         end.into_iter().for_each(|end| lane.compare(end));
         let is_fresh = lane.confirmed.is_some_and(|end| end.asked_at.elapsed() < ANSWER_LIFETIME);
         let fetched = Fetched {
             position: records.last().map(|it| lane.position(it.offset + 1)).unwrap_or_default(),
             records,
-            rest: if is_fresh && !self.ends.has_grown() { Rest::CaughtUp } else { Rest::More },
+            rest: if is_fresh && !has_grown { Rest::CaughtUp } else { Rest::More },
             lag: end.map_or(0, |end| end.offset.saturating_sub(lane.next.unwrap_or(end.first))),
         };
         match self.trouble(partition) {

@@ -1,6 +1,7 @@
 //! Describes a topic that is read, and answers the questions that need no reader.
 
 use std::thread;
+use std::time::Duration;
 
 use mobula_actors::Fault;
 use tokio::sync::oneshot;
@@ -13,6 +14,9 @@ use super::{KafkaTokens, options};
 use crate::broker::Start;
 use crate::{Input, Outcome, Position, Reader};
 
+/// The default of Kafka for `delete.retention.ms`.
+const TOMBSTONES_STAY_DEFAULT: Duration = Duration::from_hours(24);
+
 /// The committed records of a topic.
 #[derive(Clone, Debug)]
 pub struct KafkaInput {
@@ -21,6 +25,8 @@ pub struct KafkaInput {
     /// Whether a partition whose next offset is gone continues with its oldest record.
     pub(super) resets: bool,
     start: Start,
+    /// What the option `delete.retention.ms` says of a table.
+    tombstones_stay: Duration,
 }
 
 impl KafkaInput {
@@ -29,7 +35,13 @@ impl KafkaInput {
     #[must_use]
     pub fn new(servers: &str, topic: &str) -> Self {
         let topic = Topic::new(servers, topic);
-        Self { topic, content: Content::Values, resets: false, start: Start::Oldest }
+        Self {
+            topic,
+            content: Content::Values,
+            resets: false,
+            start: Start::Oldest,
+            tombstones_stay: TOMBSTONES_STAY_DEFAULT,
+        }
     }
 
     /// Reads whole records, including tombstones, for [`KafkaRecord::parse`](super::KafkaRecord::parse).
@@ -80,6 +92,11 @@ impl Input for KafkaInput {
                 ));
             }
             ("start", _) => self.start = Start::parse(&self.name(), value)?,
+            ("delete.retention.ms", _) if self.content == Content::Table => {
+                let wrong =
+                    |_| format!("the option `{option}` is a number of milliseconds, not {value:?}");
+                self.tombstones_stay = Duration::from_millis(value.parse().map_err(wrong)?);
+            }
             // The reader resets by itself, since librdkafka would not say what is lost.
             ("auto.offset.reset", "earliest" | "error") => self.resets = value == "earliest",
             _ => self.topic.set(options::SOURCE, option, value)?,
@@ -89,6 +106,19 @@ impl Input for KafkaInput {
 
     fn partitions(&self) -> Outcome<'_, u32> {
         self.ask(|topic| Ok(Inquiry::open(topic, &[])?.partitions.len() as u32))
+    }
+
+    fn identify<'a>(&'a self, earlier: Option<&'a str>) -> Outcome<'a, Option<String>> {
+        let earlier = earlier.map(String::from);
+        self.ask(|topic| offsets::identify(topic, earlier))
+    }
+
+    fn outage_max(&self) -> Option<Duration> {
+        (self.content == Content::Table).then_some(self.tombstones_stay)
+    }
+
+    fn tolerates_loss(&self) -> bool {
+        self.resets
     }
 
     fn first_positions<'a>(&'a self, _stream: &'a str) -> Outcome<'a, Vec<(u32, Position)>> {

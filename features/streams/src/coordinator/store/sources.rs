@@ -9,12 +9,15 @@
 use std::collections::{BTreeMap, HashMap};
 
 use mobula_connectors::Position;
+use tokio::time::timeout;
 
 use super::Store;
 use crate::batch::PartitionId;
 use crate::error::{Halt, Repair};
 use crate::format::{History, Parked, Section};
 use crate::graph::Graph;
+use crate::limits::STOP_TIMEOUT;
+use crate::time::age;
 
 /// The positions of the partitions of each source, by its name.
 pub(in crate::coordinator) type Starts = BTreeMap<String, Vec<(u32, Position)>>;
@@ -88,14 +91,17 @@ impl Store {
         for (slot, input) in slots.into_iter().zip(graph.sources.iter().map(|it| &it.input)) {
             let (name, is_read) = (input.name(), usize::from(slot) < history.sources_read);
             let halt = |fault| Halt::of(&name, &fault);
-            if let Some(identity) = input.identity().await.map_err(halt)? {
-                let has_position = is_read || history.starts.contains_key(&name);
-                let known =
-                    history.identities.entry(name.clone()).or_insert_with(|| identity.clone());
-                if *known != identity && has_position {
-                    return Err(Halt::replaced(&name, "it was deleted and created anew"));
-                }
-                *known = identity;
+            let has_position = is_read || history.starts.contains_key(&name);
+            let earlier = history.identities.get(&name).filter(|_| has_position);
+            let identity = input.identify(earlier.map(String::as_str)).await.map_err(halt)?;
+            history.identities.extend(identity.map(|identity| (name.clone(), identity)));
+            let outage = history.checkpoint.taken_at.filter(|_| is_read).map(age);
+            if input.outage_max().is_some_and(|longest| outage > Some(longest)) {
+                let remedy = "rewind the stream if rows were deleted meanwhile, or state the topic's `delete.retention.ms` as an option";
+                let warning = format!(
+                    "the checkpoint is older than tombstones stay in {name}, so deleted rows may remain: {remedy}"
+                );
+                self.warnings.add(stream, warning);
             }
             // The first answer stays.
             if !is_read && !history.starts.contains_key(&name) {
@@ -104,6 +110,24 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    /// Asks the sources again what tells them from later ones, since they may have been empty at the start. One
+    /// that does not answer in time keeps its earlier answer.
+    pub(in crate::coordinator) async fn identify_sources(
+        &mut self,
+        graph: &Graph,
+    ) -> Result<(), Halt> {
+        let identities = &mut self.history.identities;
+        for input in graph.sources.iter().map(|source| &source.input) {
+            let Some(earlier) = identities.get_mut(&input.name()) else { continue };
+            if let Ok(Ok(Some(identity))) =
+                timeout(STOP_TIMEOUT, input.identify(Some(earlier))).await
+            {
+                *earlier = identity;
+            }
+        }
+        if identities.is_empty() { Ok(()) } else { self.save().await }
     }
 
     /// Lets the stream go on without a source, and keeps its positions.
