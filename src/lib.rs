@@ -251,6 +251,9 @@ mod manual {
     #[cfg(feature = "kafka")]
     #[doc = include_str!("../docs/guides/streams/brokers.md")]
     struct StreamsBrokers;
+    #[cfg(feature = "streams")]
+    #[doc = include_str!("../docs/guides/streams/windows.md")]
+    struct StreamsWindows;
     #[doc = include_str!("../docs/guides/actors/processes.md")]
     struct Processes;
     #[doc = include_str!("../docs/guides/actors/extensions.md")]

@@ -113,6 +113,7 @@ nav:
           - guides/data/reading.md
           - guides/data/text.md
       - Streams:
+          - guides/streams/windows.md
           - guides/streams/python.md
           - Streams in Rust: guides/streams/rust.md
           - guides/streams/time.md
