@@ -129,6 +129,51 @@ async fn a_rewind_withholds_the_windows_that_begin_before_it_in_all_stages() {
     status_when(&node, |status| status.left_out == 2).await;
 }
 
+/// The fixture has the state of each kind of declared stage, with results that are later retracted.
+#[tokio::test(flavor = "multi_thread")]
+async fn declared_stages_continue_from_the_fourth_format() {
+    let (topic, offers) = (Topic::new(1), Topic::new(1));
+    offers.0.lock().name = "offers";
+    let [first, second] = [(); 2].map(|()| tempdir().unwrap());
+    let best = || {
+        let key = |sale: &Sale| sale.1.clone();
+        let offers = sales(&offers);
+        let pairs = sales(&topic).join("pair", offers, (key, key), 100, |sale, _| sale.1.clone());
+        let visits = pairs.group_by("visit", String::clone).sessions(5);
+        let visits = visits.aggregate(|_| Count(1), |key, it| (key.clone(), it.value.0));
+        let counts = visits.group_by("count", |visit| visit.0.clone()).tumbling(20);
+        let counts = counts.aggregate(|visit| Count(visit.1), |key, it| (key.clone(), it.value.0));
+        counts.group_by("top", |_| ()).top(1, |it| it.1).map(|it| it.value).changes()
+    };
+    offers.push(0, [(0, "a", 1), (0, "b", 1), (30, "c", 1)]);
+    topic.push(0, [(1, "a", 1), (2, "b", 1), (3, "a", 1), (28, "a", 1), (30, "d", 1)]);
+    let node = start(first.path(), best().checkpoint_interval(Duration::ZERO)).await;
+    status_when(&node, |status| status.records == 8).await;
+    node.stop().await;
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-4.sqlite");
+    if std::env::var_os("MOBULA_WRITE_FIXTURE").is_some() {
+        journal(first.path()).await.backup(fixture).await.unwrap();
+    }
+    std::fs::copy(fixture, second.path().join("journal.db")).unwrap();
+    topic.push(0, [(4, "b", 1), (5, "b", 1)]);
+    topic.close();
+    offers.close();
+    for folder in [first, second] {
+        let out = MemoryTable::new("out");
+        finish(folder.path(), best().write(out.sink())).await;
+        let mut table = vec![("a".to_owned(), 2)];
+        for change in out.rows::<Change<(String, u64)>>() {
+            match change.retracted {
+                true => {
+                    drop(table.remove(table.iter().position(|it| *it == change.value).unwrap()))
+                }
+                false => table.push(change.value),
+            }
+        }
+        assert_eq!(table, [("b".to_owned(), 3), ("a".to_owned(), 1)]);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lookup_follows_its_file() {
     let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
