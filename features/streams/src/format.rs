@@ -63,6 +63,9 @@ pub(crate) struct History {
     pub(crate) starts: BTreeMap<String, Vec<(u32, Position)>>,
     #[serde(default)]
     pub(crate) rewound: Option<Rewound>,
+    /// The first offset of each partition that the stream had not read before its rewinds.
+    #[serde(default)]
+    pub(crate) unread_from: Vec<(PartitionId, u64)>,
     /// Since its last rewind, the stream lacks events up to this time.
     #[serde(default)]
     pub(crate) missed_until: Option<Millis>,
@@ -93,7 +96,7 @@ pub(crate) struct Parked {
 pub(crate) struct Gap {
     /// It has not seen all events up to this time.
     pub(crate) missed_until: Option<Millis>,
-    /// It has dropped the windows that end by this time, because its lateness used to be shorter.
+    /// The windows that end by this time are final, because a deploy has changed what their revision would need.
     pub(crate) final_until: Option<Millis>,
 }
 
@@ -102,6 +105,8 @@ pub(crate) struct Gap {
 pub(crate) struct Computed {
     pub(crate) declaration: String,
     pub(crate) lateness: Millis,
+    /// What is known of the steps that its results have passed.
+    pub(crate) route: String,
 }
 
 /// The states that are checked after each event, so that an event is set aside if no checkpoint could store them.

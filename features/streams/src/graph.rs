@@ -242,6 +242,12 @@ impl Graph {
         if self.is_unrevised_window(stage) { 0 } else { self.lateness.span }
     }
 
+    /// Returns what is known of the steps after a stage.
+    pub(crate) fn route(&self, stage: usize) -> String {
+        let version = self.retractions.versions.get(&stage).map_or("", String::as_str);
+        format!("{} steps {version}", self.steps[stage + 1].len())
+    }
+
     pub(crate) fn source_names(&self) -> Vec<String> {
         self.sources.iter().map(|source| source.input.name()).collect()
     }

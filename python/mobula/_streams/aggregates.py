@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from .._durable.readers import Mismatch
@@ -35,7 +36,7 @@ def count_distinct(field: str) -> Aggregate:
 
 
 def sum_of(field: str) -> Aggregate:
-    """Adds the numbers in a field up. The sum of whole numbers is exact, and that of none is `None`."""
+    """Adds the numbers in a field up. It is exact without floats, and `None` without numbers."""
     return _of("sum", field)
 
 
@@ -45,27 +46,27 @@ def mean_of(field: str) -> Aggregate:
 
 
 def min_of(field: str) -> Aggregate:
-    """Takes the lowest number or text in a field, or `None` if there is none."""
+    """Takes the lowest number, duration, time or text in a field, or `None` if there is none."""
     return _of("min", field)
 
 
 def max_of(field: str) -> Aggregate:
-    """Takes the highest number or text in a field, or `None` if there is none."""
+    """Takes the highest number, duration, time or text in a field, or `None` if there is none."""
     return _of("max", field)
 
 
 def first_of(field: str) -> Aggregate:
-    """Takes the value of a field with the earliest event time. Among equal times, that is the lowest JSON."""
+    """Takes the value of a field with the earliest event time. Among equal times, the source's order counts."""
     return _of("first", field)
 
 
 def last_of(field: str) -> Aggregate:
-    """Takes the value of a field with the latest event time. Among equal times, that is the highest JSON."""
+    """Takes the value of a field with the latest event time. Among equal times, the source's order counts."""
     return _of("last", field)
 
 
 def list_of(field: str) -> Aggregate:
-    """Lists the values of a field in the order of their event times, and then of their JSON."""
+    """Lists the values of a field in the order of their event times, and then in that of the source."""
     return _of("collect", field)
 
 
@@ -95,7 +96,7 @@ class OwnAggregates(Function):
     """Does one of three things for the user's aggregates, whose states the node keeps as text.
 
     `begin` gives an event the states that it has alone, `merge` joins a list of the states of the only
-    aggregate, and `finish` replaces such lists in a result by their values.
+    aggregate, and `finish` replaces the lists of all panes in a result by the value of their window.
     """
 
     def __init__(self, classes: dict[str, type], method: str, cursor: Cursor) -> None:
@@ -114,16 +115,21 @@ class OwnAggregates(Function):
 
     def merge(self, states: list[str]) -> str:
         (name,) = self.classes
-        return encode_plain(self.codecs[name].dump(self._merged(name, states)))
+        return encode_plain(self.codecs[name].dump(self._pane(name, states)))
 
     def finish(self, result: dict[str, Any]) -> dict[str, Any]:
-        return {**result, **{name: self._merged(name, result[name]).result() for name in self.classes}}
+        windows = {name: _merged(self._pane(name, it) for it in result[name]) for name in self.classes}
+        return {**result, **{name: state.result() for name, state in windows.items()}}
 
-    def _merged(self, name: str, states: list[str]) -> Any:
-        whole, *others = (self.codecs[name].load(json.loads(it)) for it in states)
-        for other in others:
-            whole.merge(other)
-        return whole
+    def _pane(self, name: str, states: list[str]) -> Any:
+        return _merged(self.codecs[name].load(json.loads(it)) for it in states)
+
+
+def _merged(states: Iterable[Any]) -> Any:
+    whole, *others = states
+    for other in others:
+        whole.merge(other)
+    return whole
 
 
 def _of(function: str, field: str) -> Aggregate:

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import dataclasses
 import operator
 import re
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any
 
+from .._data.version import version_of
 from .._durable.steps import Duration, milliseconds
 from .aggregates import Aggregate, OwnAggregates, check_own, state_field
 from .parts import Part
 
 if TYPE_CHECKING:
     from .define import Stream
+
+FUNCTION_STEPS = ("map", "filter", "flat_map")
 
 
 class Grouped:
@@ -83,7 +88,8 @@ class Windowed:
         if not own:
             return stream._add(declared={"aggregate": stage})
         begun = stream._add(map=Part(OwnAggregates, own, "begin"))
-        return begun._add(declared={"aggregate": stage})._add(map=Part(OwnAggregates, own, "finish"))
+        finish = Part(OwnAggregates, own, "finish")
+        return begun._add(declared={"aggregate": {**stage, "finish": finish}})._add(map=finish)
 
 
 def field_names(parameter: str, names: str | Sequence[str]) -> list[str]:
@@ -104,8 +110,30 @@ def default_kind(stream: Stream, prefix: str, fields: list[str]) -> str:
     return next(it for it in (name, *(f"{name}-{n}" for n in range(2, len(taken) + 2))) if it not in taken)
 
 
+def with_versions(calls: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Adds after each declared stage a digest of the functions that its results pass until the next stage.
+
+    A retraction finds its result only if it passes the same ones.
+    """
+    versioned = []
+    for index, call in enumerate(calls):
+        versioned.append(call)
+        if _is_stage(call) and "by" not in call:
+            onward = takewhile(lambda it: not _is_stage(it), calls[index + 1 :])
+            steps = [(name, it[name]) for it in onward for name in FUNCTION_STEPS if name in it]
+            code = [(name, it.args if isinstance(it, Part) else it) for name, it in steps]
+            versioned.append({"declared": {"version": version_of(code) if code else ""}})
+    return versioned
+
+
+def _is_stage(call: dict[str, Any]) -> bool:
+    return "by" in call or any(it in call.get("declared", ()) for it in ("aggregate", "join", "top"))
+
+
 def _column(name: str, aggregate: Aggregate | type) -> dict[str, Any]:
     if isinstance(aggregate, Aggregate):
         return {"name": name, "function": aggregate.function, "field": aggregate.field}
-    own = {"class": aggregate.__name__, "merge": Part(OwnAggregates, {name: aggregate}, "merge")}
+    # The states of a class with other fields would give a part of a window as the whole.
+    fields = ", ".join(sorted(it.name for it in dataclasses.fields(aggregate)))
+    own = {"class": f"{aggregate.__name__}({fields})", "merge": Part(OwnAggregates, {name: aggregate}, "merge")}
     return {"name": name, "function": {"own": own}, "field": state_field(name)}

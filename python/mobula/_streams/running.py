@@ -17,6 +17,7 @@ from .._runtime.env import Path
 from .._runtime.environment import Setup
 from .._serving import deployment
 from .aggregates import OwnAggregates
+from .declared import with_versions
 from .errors import StreamError
 from .handles import StreamHandle, StreamStatus, ask, note_losses, note_warnings, status_of
 from .marks import start_marking
@@ -120,7 +121,8 @@ def _definition(name: str, source: dict[str, Any], calls: Calls, services: ExitS
                 services.enter_context(deployment.start(cls, **options))
     # Marking bytes takes time, and only this sink needs it.
     has_postgres = any("postgres" in call["write"]["output"] for call in calls if "write" in call)
-    return {"source": source, "calls": calls, "marks": Part(start_marking) if has_postgres else None}
+    marks = Part(start_marking) if has_postgres else None
+    return {"source": source, "calls": with_versions(calls), "marks": marks}
 
 
 def _http(listen: int | str | None = None, **files: Path | None) -> dict[str, Any] | None:

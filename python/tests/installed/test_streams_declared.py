@@ -4,7 +4,8 @@ import json
 import os
 import sys
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import datetime, timedelta
+from decimal import Decimal
 from itertools import count
 from math import inf
 from pathlib import Path
@@ -74,6 +75,27 @@ class Word:
     word: str
 
 
+@dataclass
+class Sale:
+    time: datetime
+    amount: Decimal
+    took: timedelta
+
+
+@dataclass
+class Total:
+    value: float = 0.0
+
+    def add(self, event):
+        self.value += event["n"]
+
+    def merge(self, other):
+        self.value += other.value
+
+    def result(self):
+        return self.value
+
+
 class Aggregates(StreamCase):
     def test_each_aggregate_leaves_none_out_and_does_not_depend_on_the_order_of_arrival(self):
         values = [(2, 2**62), (1, 2**62), (3, None), (4, -1), (12, None), (21, 0.5), (22, 1)]
@@ -95,11 +117,53 @@ class Aggregates(StreamCase):
         )
 
     def test_an_event_that_does_not_fit_one_column_counts_in_none(self):
-        events = [{"time": 1, "n": 1}, {"time": 2, "n": "2"}, {"time": 3}]
+        events = [{"time": 1, "n": 1}, {"time": 2, "n": "two"}, {"time": 3}]
         windows = self.source(events).time("time").group_by().tumbling(1)
         (row,) = self.results(windows.aggregate(events=streams.count(), sum=streams.sum_of("n")))
         self.assertEqual((row["events"], row["sum"]), (1, 1))
-        self.assertRegex(self.reasons, '"2" is no number.*\n.*lacks the field "n"')
+        self.assertRegex(self.reasons, '"two" is no number.*\n.*lacks the field "n"')
+
+    def test_decimals_times_and_durations_count_as_what_they_are(self):
+        values = [("00", 9.5, 9_000), ("00.5", 100, 100_000), ("00.7", 0.1, 25_000)]
+        events = [{"time": f"2024-01-01T10:00:{s}Z", "amount": n, "took": ms} for s, n, ms in values]
+        minutes = self.source(events).typed(Sale).time("time").group_by().tumbling(60)
+        highest = {it: streams.max_of(it) for it in ("time", "amount", "took")}
+        (row,) = self.results(minutes.aggregate(**highest, sum=streams.sum_of("amount")))
+        self.assertEqual((row["amount"], row["sum"]), ("100", "109.6"))
+        self.assertRegex(f"{row['time']} {row['took']}", r"00\.70*Z PT100")
+
+    def test_values_of_one_millisecond_are_in_the_order_of_the_source(self):
+        states = ["created", "paid", "delivered"]
+        seconds = self.source([{"time": 1, "state": it} for it in states]).time("time").group_by().tumbling(1)
+        columns = {it: getattr(streams, it)("state") for it in ("first_of", "last_of", "list_of")}
+        (row,) = self.results(seconds.aggregate(**columns))
+        self.assertEqual([row[it] for it in columns], ["created", "delivered", states])
+
+    def test_any_value_is_a_key_and_none_has_no_partner(self):
+        keys = [None, True, 1.5, "null", None, 1.5]
+        events = self.source([{"time": 1, "order": it and {"k": it}} for it in keys]).time("time")
+        rows = self.results(events.group_by("order.k").tumbling(1).aggregate(n=streams.count()))
+        self.assertEqual({it["order.k"]: it["n"] for it in rows}, {None: 2, True: 1, 1.5: 2, "null": 1})
+        self.assertEqual(len(self.results(events.join(events, on="order.k", within=1), "pairs")), 6)
+
+    def test_a_retraction_has_the_very_value_of_its_result_unless_a_deploy_has_made_that_final(self):
+        path = self.folder / "in.jsonl"
+        events = streams.json_lines(path).follow().time("time").disorder(0).idle_after(inf)
+        totals = events.group_by().hopping(0.02, every=0.01).aggregate(total=Total)
+        rounds = [(1, [(0, 0.1), (10, 0.2), (11, 0.3), (50, 0)]), (1, [(5, 1), (51, 0)]), (2, [(6, 1), (52, 0)])]
+        records = 0
+        for factor, values in rounds:
+            append(path, [{"time": time, "n": n} for time, n in values])
+            records += len(values)
+            scaled = totals.map(lambda it, factor=factor: {**it, "total": it["total"] * factor})
+            with self.start(scaled.changes(), listen=0) as stream:
+                eventually(lambda stream=stream, records=records: stream.status().records == records)
+                eventually(lambda stream=stream, factor=factor: stream.status().left_out == factor - 1)
+                view = json.load(urlopen(f"{stream.url}/test/by-all/all"))
+        first, retraction, second = (it for it in written(self.folder / "out") if it["window_start"] == 0)
+        self.assertEqual(retraction, {**first, "retracted": True})
+        self.assertAlmostEqual(second["total"], 1.6)
+        self.assertEqual(view[-1]["total"], 0)
 
     def test_a_day_begins_at_local_midnight(self):
         times = ["2025-03-29T23:30:00+01:00", "2025-03-30T00:30:00+01:00", "2025-03-30T23:30:00+02:00"]
@@ -179,6 +243,19 @@ class Joins(StreamCase):
             sql(url, "update prices set price = 80")
             eventually(lambda: is_latest("teapot", 80))
         self.assertEqual(written(self.folder / "out")[0], {"time": 0, "item": 8, "name": None, "price": None})
+
+    def test_a_lookup_adds_every_column_of_its_table_even_without_rows(self):
+        url = postgres.start(self.addCleanup)
+        sql(url, "create table codes (item char(5), code int); insert into codes values ('AB', 1)")
+        sql(url, "create table nothing (item text, price int)")
+        (self.folder / "blocked.csv").write_text("item,reason\n")
+        notes = append(self.folder / "notes.jsonl", [{"item": "AB", "a": 1}, {"item": "CD", "b": 2}])
+        events = self.source([{"item": "AB"}])
+        blocked = streams.csv(self.folder / "blocked.csv").option("header", True)
+        for table in blocked, streams.json_lines(notes), *(streams.postgres(url, it) for it in ("codes", "nothing")):
+            events = events.lookup(table, on="item")
+        expected = {"item": "AB", "reason": None, "a": 1, "b": None, "code": 1, "price": None}
+        self.assertEqual(self.results(events), [expected])
 
 
 class Example(StreamCase):

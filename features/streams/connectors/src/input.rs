@@ -86,6 +86,16 @@ pub trait Input: Send + Sync + 'static {
         Box::pin(async { Ok(Vec::new()) })
     }
 
+    /// Returns the names of the fields that its records would have, if it can say that without a record.
+    fn columns(&self) -> Outcome<'_, Vec<String>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Returns the lowest offset that a record after a position can have, if it can be rewound.
+    fn offset_after(&self, _position: &Position) -> Option<u64> {
+        None
+    }
+
     /// Returns for each partition the position before its first record from a time on, so that a stream can
     /// be rewound. This must not block its thread.
     fn positions_at(&self, _time: i64) -> Outcome<'_, Vec<(u32, Position)>> {

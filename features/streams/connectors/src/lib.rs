@@ -30,7 +30,7 @@ pub use input::{Fetched, Input, Locator, Position, Reader, Record, Rest, replace
 pub use jetstream::JetStreamInput;
 #[cfg(feature = "kafka")]
 pub use kafka::{KafkaInput, KafkaOutput, KafkaRecord, KafkaTokens};
-pub use output::{BYTES_MARK, Item, Output, Writer};
+pub use output::{BYTES_MARK, Item, Output, Standing, Writer};
 #[cfg(feature = "postgres")]
 pub use postgres::{PostgresInput, PostgresOutput};
 pub use sort::Sorter;

@@ -85,7 +85,18 @@ pub struct Item {
     pub key: Option<Bytes>,
     /// The content, which is JSON unless the sink has another encoding.
     pub value: Bytes,
-    /// Whether it takes an earlier item with the same content back. Only a sink that
-    /// [replaces items](Output::replaces_items) gets such a one.
-    pub is_retraction: bool,
+    /// Whether it can be taken back, or does that.
+    pub standing: Standing,
+}
+
+/// What an item has to do with retractions. Only a sink that [replaces items](Output::replaces_items) gets others
+/// than final ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// It is never retracted.
+    Final,
+    /// It is the result of a window, and a late event may retract it.
+    Provisional,
+    /// It takes an earlier item with the same content and time back.
+    Retraction,
 }

@@ -264,5 +264,6 @@ fn plan(name: &str, graph: &Graph, cores: &[usize], partitions: &[u32], store: &
         repairs: Repairs { skipped: history.skipped.clone(), checked: history.checked.clone() },
         former_until: history.former_until.unwrap_or(0),
         rewound: history.rewound,
+        unread_from: history.unread_from.clone(),
     }
 }

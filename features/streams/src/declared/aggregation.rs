@@ -2,9 +2,9 @@
 
 use mobula_actors::Wire;
 
+use crate::batch::Stamp;
 use crate::error::Work;
 use crate::steps::Scope;
-use crate::time::Millis;
 use crate::windows::Window;
 
 /// Summarizes events, and makes results of the summary of a window. Summaries are merged in no particular order.
@@ -26,9 +26,14 @@ pub(crate) trait Aggregation: Send + Sync + 'static {
     /// An error of this or of [`summary_of`](Self::summary_of) sets the event aside.
     fn key_of(&self, event: &Self::In) -> Result<Self::Key, String>;
 
-    fn summary_of(&self, event: Self::In, time: Millis) -> Result<Self::Summary, String>;
+    fn summary_of(&self, event: Self::In, stamp: &Stamp) -> Result<Self::Summary, String>;
 
     fn merge(&self, summary: &mut Self::Summary, other: &Self::Summary);
+
+    /// Adds a pane to the summary of a window. The outcome must not depend on whether the pane was compacted.
+    fn merge_pane(&self, window: &mut Self::Summary, pane: &Self::Summary) {
+        self.merge(window, pane);
+    }
 
     fn results(
         &self,
@@ -43,5 +48,14 @@ pub(crate) trait Aggregation: Send + Sync + 'static {
         _scope: &'a mut Scope,
     ) -> Work<'a, ()> {
         Box::pin(async { Ok(()) })
+    }
+
+    /// Does for a read what a step after the stage does for the results that are sent.
+    fn finish_view<'a>(
+        &'a self,
+        results: Vec<Self::Out>,
+        _scope: &'a mut Scope,
+    ) -> Work<'a, Vec<Self::Out>> {
+        Box::pin(async { Ok(results) })
     }
 }

@@ -25,8 +25,10 @@ pub(crate) struct Lookup<T, R, U> {
     /// An event without a key matches no row.
     pub(crate) event_key: Box<dyn Fn(&T) -> Result<Option<String>, String> + Send + Sync>,
     pub(crate) row_key: Box<dyn Fn(&R) -> Result<Option<String>, String> + Send + Sync>,
-    /// It also gets the first row, from which it can tell the columns.
-    pub(crate) combine: Box<dyn Fn(T, Option<&R>, Option<&R>) -> Result<U, String> + Send + Sync>,
+    /// Returns the names of the fields of a row, unless its type says them.
+    pub(crate) columns_of: Option<fn(&R) -> Vec<String>>,
+    /// It also gets the names of all columns of the table.
+    pub(crate) combine: Box<dyn Fn(T, Option<&R>, &[String]) -> Result<U, String> + Send + Sync>,
 }
 
 struct LookupStep<T, R, U> {
@@ -39,6 +41,7 @@ struct LookupStep<T, R, U> {
 
 struct Table<R> {
     rows: Vec<R>,
+    columns: Vec<String>,
     index: HashMap<String, usize>,
     /// What each source has said of its content before it was read.
     versions: Vec<Option<u64>>,
@@ -92,7 +95,7 @@ impl<T: Wire, R: Wire + Sync, U: Wire> Step for LookupStep<T, R, U> {
 impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
     fn look_up(&self, event: T, table: &Table<R>) -> Result<U, String> {
         let index = (self.lookup.event_key)(&event)?.and_then(|key| table.index.get(&key));
-        (self.lookup.combine)(event, index.map(|index| &table.rows[*index]), table.rows.first())
+        (self.lookup.combine)(event, index.map(|index| &table.rows[*index]), &table.columns)
     }
 
     /// One thread reloads the table, while the others go on with the old one.
@@ -129,7 +132,8 @@ impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
         versions: Vec<Option<u64>>,
         scope: &mut Scope,
     ) -> Result<Arc<Table<R>>, Halt> {
-        let mut table = Table { rows: Vec::new(), index: HashMap::new(), versions };
+        let mut table =
+            Table { rows: Vec::new(), columns: Vec::new(), index: HashMap::new(), versions };
         for source in &self.sources {
             let (name, start) = (source.input.name(), [(0, None)]);
             let halt = |fault| Halt::of(&name, &fault);
@@ -159,8 +163,31 @@ impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
                 )));
             }
             reader.take_warnings().into_iter().for_each(|text| (scope.tell)(Remark::Warns(text)));
+            if table.rows.is_empty() && self.lookup.columns_of.is_some() {
+                table.columns = self.columns_without_rows(source, scope).await?;
+            }
         }
         Ok(Arc::new(table))
+    }
+
+    /// The rows that it last had say most, since they are decoded.
+    async fn columns_without_rows(
+        &self,
+        source: &SourceSpec,
+        scope: &mut Scope,
+    ) -> Result<Vec<String>, Halt> {
+        let earlier = self.table.lock().as_ref().map(|table| table.columns.clone());
+        let name = source.input.name();
+        let columns = match earlier.filter(|columns| !columns.is_empty()) {
+            Some(columns) => columns,
+            None => source.input.columns().await.map_err(|fault| Halt::of(&name, &fault))?,
+        };
+        if columns.is_empty() {
+            (scope.tell)(Remark::Warns(format!(
+                "{name} has no rows, so `lookup` knows no columns and adds none: give it a row, or use a file with a header"
+            )));
+        }
+        Ok(columns)
     }
 
     fn insert(&self, row: R, table: &mut Table<R>) -> Result<(), String> {
@@ -169,6 +196,11 @@ impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
         };
         if table.index.contains_key(&key) {
             return Err(format!("an earlier row has the key {key:?} too"));
+        }
+        for name in self.lookup.columns_of.into_iter().flat_map(|columns_of| columns_of(&row)) {
+            if !table.columns.contains(&name) {
+                table.columns.push(name);
+            }
         }
         table.index.insert(key, table.rows.len());
         table.rows.push(row);

@@ -8,6 +8,8 @@
 //! - **DS-2** A stage retracts only if everything after it can take a result back. Otherwise it sends each
 //!   result once, and leaves late events out.
 //! - **DS-3** A window is not sent if its stage may have missed a part of it.
+//! - **DS-4** A result is not retracted once a deploy has changed the steps after its stage, or has begun an
+//!   earlier stage anew.
 
 pub(crate) mod aggregation;
 mod group;

@@ -13,6 +13,8 @@ pub(crate) struct Retractions {
     pub(crate) under_way: Vec<usize>,
     /// The stages that send each result once, with the first thing after them that cannot take one back.
     obstacles: BTreeMap<usize, String>,
+    /// For each stage, a digest of the functions in the steps after it, if their language has one.
+    pub(crate) versions: BTreeMap<usize, String>,
 }
 
 impl Retractions {

@@ -10,9 +10,9 @@ use mobula_actors::Wire;
 use super::aggregation::Aggregation;
 use super::shape::Shape;
 use super::{Reach, windowing};
+use crate::batch::Stamp;
 use crate::graph::Graph;
 use crate::steps::keyed::KeyOf;
-use crate::time::Millis;
 use crate::windows::Window;
 
 /// `S` is what results are compared by.
@@ -63,7 +63,7 @@ impl<T: Wire + Clone, S: Wire + Clone + PartialOrd, U: Wire> Aggregation for Top
         Ok(())
     }
 
-    fn summary_of(&self, result: T, _: Millis) -> Result<Self::Summary, String> {
+    fn summary_of(&self, result: T, _: &Stamp) -> Result<Self::Summary, String> {
         // NaN cannot be compared even with itself.
         let score = (self.score_of)(&result)?.filter(|score| score.partial_cmp(score).is_some());
         Ok(score.map(|score| (score, result)).into_iter().collect())

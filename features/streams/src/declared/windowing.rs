@@ -149,7 +149,7 @@ impl<A: Aggregation> Windowing<A> {
             if group.key.is_none() {
                 group.key = Some((aggregation.key_of(&value)?,));
             }
-            aggregation.summary_of(value, time).map(Some)
+            aggregation.summary_of(value, &stamp).map(Some)
         });
         let mut change = Change {
             sender: &mut self.sender,
@@ -230,7 +230,7 @@ impl<A: Aggregation> Windowing<A> {
         timer: &Stamp,
         scope: &mut Scope,
     ) -> Result<Option<Millis>, Halt> {
-        let (Self { sender, table, gap, .. }, end) = (&mut *self, timer.own_time());
+        let (Self { sender, table, gap, lateness, .. }, end) = (&mut *self, timer.own_time());
         let group = live(table.touch(key, Occasion::Timer).state, sender.name.kind())?;
         let window = match sender.shape {
             Shape::Hopping { length, .. } => Some(end - length..end),
@@ -243,8 +243,14 @@ impl<A: Aggregation> Windowing<A> {
         if window.end > end {
             return Ok(Some(window.end));
         }
-        if gap.missed_until.is_some_and(|time| sender.shape.reaches_back_to(&window, time)) {
+        if let Some(missed) =
+            gap.missed_until.filter(|it| sender.shape.reaches_back_to(&window, *it))
+        {
             sender.name.doubt(Doubt::PartialWindow, 1, scope);
+            // The later stages withhold their windows only up to there.
+            if window.end > sender.shape.last_end(missed) {
+                sender.name.doubt(Doubt::LongPartialSession, 1, scope);
+            }
             return Ok(None);
         }
         if scope.is_skipped(timer, Place::Handler) {
@@ -262,6 +268,10 @@ impl<A: Aggregation> Windowing<A> {
                         sender.source(key, &window),
                         window.clone(),
                     ));
+                    // Later stages and sinks need an origin only for what may be retracted.
+                    if *lateness == 0 {
+                        stamp.detach(window.end - 1);
+                    }
                     sender.outputs.push_back(Event { stamp, value });
                 }
             }
@@ -275,7 +285,7 @@ impl<A: Aggregation> Windowing<A> {
     }
 
     /// Returns the results that the windows of a key have so far, whether they have ended or not.
-    fn view(&mut self, key: &str, form: Form, now: Millis) -> Result<Option<Bytes>, Halt> {
+    fn view(&mut self, key: &str, form: Form, now: Millis) -> Result<Option<Vec<A::Out>>, Halt> {
         let Self { sender, table, gap, .. } = self;
         if let Form::State = form {
             return Err(Halt::stuck(format!(
@@ -295,7 +305,7 @@ impl<A: Aggregation> Windowing<A> {
                 results.extend(sender.results(group, &window).map_err(Halt::stuck)?);
             }
         }
-        as_json(&results)
+        Ok(Some(results))
     }
 
     async fn compact(&mut self, scope: &mut Scope) -> Result<(), Halt> {
@@ -321,7 +331,7 @@ impl<A: Aggregation> Windowing<A> {
 impl<A: Aggregation> Sender<A> {
     fn results(&self, group: &GroupOf<A>, window: &Range<Millis>) -> Result<Vec<A::Out>, String> {
         let compute = || {
-            let summary = group.summary(window, |all, other| self.aggregation.merge(all, other));
+            let summary = group.summary(window, |all, pane| self.aggregation.merge_pane(all, pane));
             let Some(((key,), value)) = group.key.as_ref().zip(summary) else {
                 return Ok(Vec::new());
             };
@@ -460,7 +470,10 @@ impl<A: Aggregation> Stage for Windowing<A> {
         scope: &'a mut Scope,
     ) -> Work<'a, Option<Bytes>> {
         scope.watch.enter_read();
-        Box::pin(ready(self.view(key, form, now)))
+        Box::pin(async move {
+            let Some(results) = self.view(key, form, now)? else { return Ok(None) };
+            as_json(&self.sender.aggregation.finish_view(results, scope).await?)
+        })
     }
 
     fn holdings(&self) -> Holdings {

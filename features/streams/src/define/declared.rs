@@ -7,6 +7,7 @@ use mobula_actors::Wire;
 use serde::{Deserialize, Serialize};
 
 use super::{Source, Stream, compound_key};
+use crate::batch::Stamp;
 use crate::declared::aggregation::Aggregation;
 use crate::declared::join::Join;
 use crate::declared::lookup::Lookup;
@@ -137,6 +138,7 @@ impl<T: Wire> Stream<T> {
         let lookup = Lookup {
             event_key: Box::new(move |event| Ok(Some(key(event).text()))),
             row_key: Box::new(move |row| Ok(Some(row_key(row).text()))),
+            columns_of: None,
             combine: Box::new(move |event, row, _| Ok(combine(event, row))),
         };
         lookup.add_to(&mut self.graph, table.into_table());
@@ -317,7 +319,7 @@ impl<T: Wire, K: Key, V: Merge + Wire, U: Wire> Aggregation for Functions<T, K, 
         Ok((self.key)(event))
     }
 
-    fn summary_of(&self, event: T, _: Millis) -> Result<V, String> {
+    fn summary_of(&self, event: T, _: &Stamp) -> Result<V, String> {
         Ok((self.summary)(event))
     }
 

@@ -15,11 +15,14 @@ pub(super) fn of_value(json: &str) -> Result<String, String> {
     parts.map(compound_key)
 }
 
-/// Returns the JSON of a field. Unless the event has a field of that very name, `a.b` is the field `b` of `a`.
+/// Returns the JSON of a field. Unless the event has a field of that very name, `a.b` is the field `b` of `a`,
+/// and null if that is null.
 pub(super) fn field<'a>(event: &'a [u8], name: &str) -> Result<&'a str, String> {
     fields::field(event, name).or_else(|lack| {
-        let nested =
-            |(outer, inner)| field(fields::field(event, outer).ok()?.as_bytes(), inner).ok();
+        let nested = |(outer, inner)| match fields::field(event, outer).ok()? {
+            null @ "null" => Some(null),
+            object => field(object.as_bytes(), inner).ok(),
+        };
         name.split_once('.').and_then(nested).ok_or(lack)
     })
 }

@@ -29,6 +29,8 @@ pub(crate) struct Plan {
     /// The last round whose effects have keys of the former kind.
     pub(crate) former_until: u64,
     pub(crate) rewound: Option<Rewound>,
+    /// The offsets from which records have output even after a quiet rewind.
+    pub(crate) unread_from: Vec<(PartitionId, u64)>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -245,10 +245,16 @@ impl StreamReader {
         let (timing, reached) = (&post.graph.sources[self.source].timing, &mut progress.reached);
         let mut lateness =
             Lateness { timing, watermark: self.watermark, reached, clock: chunk.clock };
-        let mut diverted = Vec::new();
+        let quiet_until = scope.quiet_until;
+        let unread = post.plan.unread_from.iter().find(|(id, _)| *id == chunk.partition);
+        let (unread_from, mut diverted) = (unread.map_or(u64::MAX, |it| it.1), Vec::new());
         run.review(|stamp, record| {
-            let time = stamp.time;
-            let Some(watermark) = lateness.missed_by(time) else { return true };
+            let (time, mut missed_by) = (stamp.time, lateness.missed_by(stamp.time));
+            // A quiet rewind must not hide what follows from a new record, which would have been late without it.
+            if stamp.offset >= unread_from && time <= quiet_until {
+                missed_by = missed_by.max(Some(quiet_until + 1));
+            }
+            let Some(watermark) = missed_by else { return true };
             if lateness.is_in_seconds(time) {
                 bad.push((
                     record.clone(),

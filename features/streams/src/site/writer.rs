@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use mobula_actors::{Actor, Context, Fault};
-use mobula_connectors::{Item, Output, Writer};
+use mobula_connectors::{Item, Output, Standing, Writer};
 
 use super::letters::{Child, Notice, Parcel, WriterMsg};
 use super::post::{Post, conclude};
@@ -175,8 +175,12 @@ impl Load {
         match (sink, self.batches.last_mut()) {
             (Destination::Connector(_), _) => {
                 for Event { stamp, value: Encoded(key, value) } in typed(results) {
-                    let (time, is_retraction) = (stamp.own_time(), stamp.is_retraction());
-                    self.items.push(Item { time, key, value, is_retraction });
+                    let standing = match stamp.origin() {
+                        Some(origin) if origin.is_retraction() => Standing::Retraction,
+                        Some(origin) if origin.is_declared() => Standing::Provisional,
+                        _ => Standing::Final,
+                    };
+                    self.items.push(Item { time: stamp.own_time(), key, value, standing });
                     self.stamps.push(stamp);
                 }
             }

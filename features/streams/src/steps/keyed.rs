@@ -120,8 +120,11 @@ impl StageName {
     }
 
     pub(crate) fn doubt(&self, doubt: Doubt, count: u64, scope: &mut Scope) {
-        // Only a later stage has to know which result a revision replaces.
-        let is_for_later = matches!(doubt, Doubt::MixedResults | Doubt::UnsentRevision);
+        // These do harm only in a later stage.
+        let is_for_later = matches!(
+            doubt,
+            Doubt::MixedResults | Doubt::UnsentRevision | Doubt::LongPartialSession
+        );
         if !is_for_later || self.number + 1 < scope.sends_once.len() {
             scope.doubt(&self.kind, doubt, count);
         }

@@ -129,6 +129,71 @@ async fn a_rewind_withholds_the_windows_that_begin_before_it_in_all_stages() {
     status_when(&node, |status| status.left_out == 2).await;
 }
 
+/// DS-4.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deploy_that_changes_the_way_of_results_makes_them_final() {
+    let total = |counts: Stream<Counted>| {
+        let windows = counts.group_by("total", |_| ()).tumbling(20);
+        windows.aggregate(|it| Count(it.2), |(), it| it.value.0).changes()
+    };
+    for begins_anew in [false, true] {
+        let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
+        topic.push(0, of_a([1, 2, 55]));
+        advance(folder.path(), total(counts(sales(&topic), 10)).write(out.sink()), 3).await;
+        topic.push(0, of_a([3]));
+        topic.close();
+        let changed = match begins_anew {
+            true => counts(sales(&topic), 5),
+            false => counts(sales(&topic), 10).filter(|it| it.2 != 2),
+        };
+        let node = start(folder.path(), total(changed).write(out.sink())).await;
+        if begins_anew {
+            assert_reason(&node, Stuck, &["windows of 5 ms"]).await;
+            node.stream(NAME).accept().await.unwrap();
+        }
+        assert_eq!(
+            node.stream(NAME).finished().await.unwrap().left_out,
+            1 + u64::from(begins_anew)
+        );
+        let changes = out.rows::<Change<u64>>();
+        assert_eq!(changes[0], Change { retracted: false, value: 2 });
+        assert!(changes.iter().all(|change| !change.retracted), "{changes:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_withheld_session_that_outlasts_the_withheld_windows_after_it_is_warned_about() {
+    let (topic, folder) = (Topic::new(1), tempdir().unwrap());
+    topic.push(0, of_a([1, 4]));
+    advance(folder.path(), sales(&topic).map(|it| it.0), 2).await;
+    topic.push(0, of_a([8, 12, 16, 20]));
+    topic.close();
+    let visits =
+        sales(&topic).group_by("visit", |_| ()).sessions(5).aggregate(|_| Count(1), |(), _| ());
+    let all = visits.group_by("all", |()| ()).tumbling(10).aggregate(|()| Count(1), |(), _| ());
+    let warnings = finish(folder.path(), all).await.warnings;
+    assert!(warnings.iter().any(|it| it.contains("visit has withheld a session")), "{warnings:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quiet_rewind_hides_nothing_that_follows_from_a_new_record() {
+    let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
+    let stream = || counts(sales(&topic), 10).map(|it| it.2).changes().write(out.sink());
+    topic.push(0, of_a([1]));
+    topic.push(0, of_a([25]));
+    let node = start(folder.path(), stream().checkpoint_interval(Duration::ZERO)).await;
+    out.at_least::<Change<u64>>(1).await;
+    node.stop().await;
+    let node = start(folder.path(), stream()).await;
+    node.stream(NAME).rewind(0, Rewind::Quiet).await.unwrap();
+    topic.push(0, of_a([2]));
+    topic.close();
+    node.stream(NAME).finished().await.unwrap();
+    let changes: Vec<_> =
+        out.rows::<Change<u64>>().iter().map(|it| (it.retracted, it.value)).collect();
+    assert_eq!(changes, [(false, 1), (true, 1), (false, 2), (false, 1)]);
+}
+
 /// The fixture has the state of each kind of declared stage, with results that are later retracted.
 #[tokio::test(flavor = "multi_thread")]
 async fn declared_stages_continue_from_the_fourth_format() {
@@ -147,7 +212,8 @@ async fn declared_stages_continue_from_the_fourth_format() {
     };
     offers.push(0, [(0, "a", 1), (0, "b", 1), (30, "c", 1)]);
     topic.push(0, [(1, "a", 1), (2, "b", 1), (3, "a", 1), (28, "a", 1), (30, "d", 1)]);
-    let node = start(first.path(), best().checkpoint_interval(Duration::ZERO)).await;
+    let stream = best().write(MemoryTable::new("out").sink());
+    let node = start(first.path(), stream.checkpoint_interval(Duration::ZERO)).await;
     status_when(&node, |status| status.records == 8).await;
     node.stop().await;
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-4.sqlite");

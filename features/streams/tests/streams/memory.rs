@@ -85,6 +85,10 @@ impl Input for Topic {
         Box::pin(ready(Ok(ends.filter(|_| log.begins_at_end).collect())))
     }
 
+    fn offset_after(&self, position: &Position) -> Option<u64> {
+        position.parse().ok()
+    }
+
     /// The broker's timestamp of a record is its offset.
     fn positions_at(&self, time: i64) -> Outcome<'_, Vec<(u32, Position)>> {
         Box::pin(ready(Ok(vec![(0, time.to_string())])))

@@ -60,6 +60,10 @@ impl Input for JetStreamInput {
         }
     }
 
+    fn offset_after(&self, position: &Position) -> Option<u64> {
+        Place::parse(position).ok().map(|place| place.next)
+    }
+
     fn positions_at(&self, time: i64) -> Outcome<'_, Vec<(u32, Position)>> {
         Box::pin(async move { Ok(vec![(0, sequences::at(&self.0, time).await?)]) })
     }

@@ -11,7 +11,7 @@ use super::lane::Content;
 use super::offsets::{self, Inquiry};
 use super::reader::KafkaReader;
 use super::{KafkaTokens, options};
-use crate::broker::Start;
+use crate::broker::{Place, Start};
 use crate::{Input, Outcome, Position, Reader};
 
 /// The default of Kafka for `delete.retention.ms`.
@@ -128,6 +128,10 @@ impl Input for KafkaInput {
         }
         let start = self.start.clone();
         self.ask(move |topic| offsets::positions(topic, &start))
+    }
+
+    fn offset_after(&self, position: &Position) -> Option<u64> {
+        Place::parse(position).ok().map(|place| place.next)
     }
 
     fn positions_at(&self, time: i64) -> Outcome<'_, Vec<(u32, Position)>> {

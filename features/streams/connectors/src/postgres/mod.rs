@@ -145,6 +145,7 @@ impl Writer for PostgresWriter {
 
     fn write<'a>(&'a mut self, round: u64, items: &'a [Item]) -> Outcome<'a, ()> {
         Box::pin(async move {
+            self.table.check_windows(items)?;
             let (from, to) = (self.round.to_string(), round.to_string());
             let session = &self.session;
             session.begin().await?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use mobula_actors::Fault;
 
 use super::session::Session;
+use super::table::COLUMNS;
 use super::{TIMEOUT_DEFAULT, connector_name, seconds};
 use crate::{
     Fetched, Input, Locator, Outcome, Position, Reader, Record, Rest, periods_of, unknown_option,
@@ -21,6 +22,12 @@ pub struct PostgresInput {
     table: String,
     refresh: Duration,
     timeout: Duration,
+}
+
+struct Column {
+    name: String,
+    /// The expression that reads it.
+    value: String,
 }
 
 struct Rows(VecDeque<Record>);
@@ -63,19 +70,25 @@ impl Input for PostgresInput {
         Some(periods_of(self.refresh))
     }
 
+    fn columns(&self) -> Outcome<'_, Vec<String>> {
+        Box::pin(async {
+            let (.., columns) = self.describe().await?;
+            Ok(columns.into_iter().map(|column| column.name).collect())
+        })
+    }
+
     fn open<'a>(
         &'a self,
         _: &'a str,
         _: &'a [(u32, Option<Position>)],
     ) -> Outcome<'a, Box<dyn Reader>> {
         Box::pin(async {
-            let session = Session::connect(&self.url, self.timeout).await?;
-            session.begin().await?;
-            // The server quotes the name, so that none of the user's text becomes SQL.
-            let named = session.query("SELECT $1::regclass::text", &[&self.table]).await?;
-            let table: String =
-                named.first().ok_or_else(|| Fault::new("it has no name"))?.try_get(0)?;
-            let select = format!("SELECT to_json(mobula_row)::text FROM {table} AS mobula_row");
+            let (session, table, columns) = self.describe().await?;
+            let values =
+                columns.into_iter().map(|column| column.value).collect::<Vec<_>>().join(", ");
+            let select = format!(
+                "SELECT to_json(mobula_row)::text FROM (SELECT {values} FROM {table}) AS mobula_row"
+            );
             let mut records = VecDeque::new();
             for (offset, row) in (1..).zip(session.query(&select, &[]).await?) {
                 let json: String = row.try_get(0)?;
@@ -83,6 +96,24 @@ impl Input for PostgresInput {
             }
             Ok(Box::new(Rows(records)) as _)
         })
+    }
+}
+
+impl PostgresInput {
+    /// Begins a transaction, and returns it with the quoted name of the table and its columns.
+    async fn describe(&self) -> Result<(Session, String, Vec<Column>), Fault> {
+        let session = Session::connect(&self.url, self.timeout).await?;
+        session.begin().await?;
+        let (mut table, mut columns) = (String::new(), Vec::new());
+        for row in session.query(COLUMNS, &[&self.table]).await? {
+            table = row.try_get(0)?;
+            let (quoted, base): (String, &str) = (row.try_get(2)?, row.try_get(4)?);
+            // As text, a `char(n)` loses the spaces with which it is padded.
+            let is_padded = base == "bpchar" && !row.try_get::<_, bool>(5)?;
+            let value = if is_padded { format!("{quoted}::text") } else { quoted };
+            columns.push(Column { name: row.try_get(1)?, value });
+        }
+        Ok((session, table, columns))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The statements that put JSON objects into the columns of a table, and delete them again.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -10,7 +10,7 @@ use tokio_postgres::Row;
 
 use super::values::{ColumnType, TextInBytea};
 use crate::fields::{Fields, fields};
-use crate::{BYTES_MARK, Item};
+use crate::{BYTES_MARK, Item, Standing};
 
 /// The size of the rows from which a further statement is begun.
 const STATEMENT_BYTES: usize = 256 << 10;
@@ -31,8 +31,8 @@ pub(super) const COLUMNS: &str =
         WHERE typtype <> 'd' AND typcategory <> 'A') AS base
     WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
-/// The fields in which the results of declared windows in Python say which window they are of.
-const WINDOW_FIELDS: [&str; 2] = ["window_start", "window_end"];
+/// For how many keys a table remembers the window. A key that lacks the window soon comes again.
+const SAMPLED_KEYS: usize = 4_096;
 
 /// The columns by which rows are upserted.
 #[derive(Clone)]
@@ -45,6 +45,8 @@ pub(super) enum Key {
 pub(super) struct PostgresTable {
     quoted: String,
     columns: Vec<Column>,
+    /// The times of the provisional results that some keys have.
+    windows: HashMap<Vec<String>, i64>,
 }
 
 struct Column {
@@ -109,21 +111,41 @@ impl PostgresTable {
     /// consecutive retractions.
     pub(super) fn statements(&self, items: &[Item]) -> Result<Vec<Statement>, Fault> {
         let (mut statements, mut previous) = (Vec::<Statement>::new(), (false, Fields::new()));
-        for (Item { is_retraction, .. }, json, fields) in self.rows_of(items)? {
+        for (item, json, fields) in self.rows_of(items)? {
+            let is_retraction = item.standing == Standing::Retraction;
             let json = &*self.without_marks(json, &fields);
-            let is_alike = *is_retraction == previous.0
+            let is_alike = is_retraction == previous.0
                 && fields.iter().map(|it| &it.0).eq(previous.1.iter().map(|it| &it.0));
             match statements.last_mut().filter(|it| is_alike && it.rows.len() < STATEMENT_BYTES) {
                 Some(statement) => statement.rows.extend([",", json]),
                 None => {
-                    let sql = if *is_retraction { self.delete() } else { self.insert(&fields)? };
+                    let sql = if is_retraction { self.delete() } else { self.insert(&fields)? };
                     statements.push(Statement { sql, rows: format!("[{json}") });
                 }
             }
-            previous = (*is_retraction, fields);
+            previous = (is_retraction, fields);
         }
         statements.iter_mut().for_each(|statement| statement.rows.push(']'));
         Ok(statements)
+    }
+
+    /// Refuses results of different windows under one key, since a late event would put the older one there.
+    pub(super) fn check_windows(&mut self, items: &[Item]) -> Result<(), Fault> {
+        for item in items.iter().filter(|item| item.standing != Standing::Final) {
+            // Such an item is refused when it is written, which also says which one it is.
+            let Ok(fields) = self.fields_of(str::from_utf8(&item.value)?) else { continue };
+            let key = self.key_in(&fields);
+            if self.windows.remove(&key).is_some_and(|time| time != item.time) {
+                return Err(Fault::permanent(format!(
+                    "two windows have the key {} of `upsert`, so a late event would put the older one into its row: add `window_start` to the key, or state a `lateness` of 0",
+                    key.join(", ")
+                )));
+            }
+            if item.standing == Standing::Provisional && self.windows.len() < SAMPLED_KEYS {
+                self.windows.insert(key, item.time);
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn holds_bytes(&self) -> bool {
@@ -157,18 +179,12 @@ impl PostgresTable {
         items: &'a [Item],
     ) -> Result<Vec<(&'a Item, &'a str, Fields<'a>)>, Fault> {
         let (mut rows, mut later_keys) = (Vec::new(), HashSet::new());
-        let has_retractions = items.iter().any(|item| item.is_retraction);
+        let has_retractions = items.iter().any(|item| item.standing == Standing::Retraction);
         for item in items.iter().rev() {
             let json = str::from_utf8(&item.value)?;
             let fields = self.fields_of(json)?;
-            if item.is_retraction {
-                self.check_key_has_window(&fields)?;
-            }
-            let is_last_of_key = has_retractions && {
-                let key = fields.iter().filter(|it| self.key().any(|column| column.name == it.0));
-                later_keys.insert(key.map(|it| it.1).collect::<Vec<_>>())
-            };
-            if is_last_of_key || !item.is_retraction {
+            let is_last_of_key = has_retractions && later_keys.insert(self.key_in(&fields));
+            if is_last_of_key || item.standing != Standing::Retraction {
                 rows.push((item, json, fields));
             }
         }
@@ -176,15 +192,9 @@ impl PostgresTable {
         Ok(rows)
     }
 
-    /// In a table that has only the latest window of each key, a late event would put an older one there.
-    fn check_key_has_window(&self, fields: &Fields<'_>) -> Result<(), Fault> {
-        let has_window = fields.iter().any(|it| WINDOW_FIELDS.contains(&&*it.0));
-        if has_window && !self.key().any(|column| WINDOW_FIELDS.contains(&&*column.name)) {
-            return Err(Fault::permanent(
-                "a late event revises a window, but the key of `upsert` does not say which: add `window_start` to it, or state a `lateness` of 0",
-            ));
-        }
-        Ok(())
+    fn key_in(&self, fields: &Fields<'_>) -> Vec<String> {
+        let key = fields.iter().filter(|it| self.key().any(|column| column.name == it.0));
+        key.map(|it| it.1.to_owned()).collect()
     }
 
     fn delete(&self) -> String {

@@ -114,6 +114,13 @@ impl Input for TableInput {
         crate::files::content_version(&self.path)
     }
 
+    fn columns(&self) -> Outcome<'_, Vec<String>> {
+        Box::pin(async {
+            let schema = self.pipeline.schema(&Node::local()).await?;
+            Ok(schema.fields().iter().map(|field| field.name().clone()).collect())
+        })
+    }
+
     fn open<'a>(
         &'a self,
         _: &'a str,

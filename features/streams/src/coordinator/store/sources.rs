@@ -80,6 +80,21 @@ impl Store {
         Ok(positions)
     }
 
+    /// Notes before a rewind how far the partitions have been read, unless they had come further before.
+    pub(in crate::coordinator) async fn note_unread(&mut self, graph: &Graph) -> Result<(), Halt> {
+        let mut unread = BTreeMap::from_iter(self.history.unread_from.iter().copied());
+        let inputs: HashMap<_, _> = self.slots(graph).into_iter().zip(&graph.sources).collect();
+        for (id, position) in self.positions(graph).await? {
+            if let Some(offset) =
+                inputs.get(&id.source).and_then(|it| it.input.offset_after(&position))
+            {
+                unread.entry(id).and_modify(|it| *it = offset.max(*it)).or_insert(offset);
+            }
+        }
+        self.history.unread_from = unread.into_iter().collect();
+        Ok(())
+    }
+
     /// Gives the sources of a definition their slots, and asks each what only its server knows.
     pub(super) async fn meet_sources(&mut self, stream: &str, graph: &Graph) -> Result<(), Halt> {
         let (slots, history) = (self.slots(graph), &mut self.history);

@@ -41,23 +41,29 @@ impl Store {
         Ok(())
     }
 
-    /// Notes the stages of a definition. One that a deploy has added begins at the checkpoint.
+    /// Notes the stages of a definition. One that a deploy has added begins at the checkpoint, and the results
+    /// that could no longer be revised correctly become final (DS-4).
     pub(super) fn meet_stages(&mut self, graph: &Graph) {
         let history = &mut self.history;
         let watermark = Some(history.checkpoint.tick.watermark).filter(|time| *time > NEVER);
-        let former = std::mem::take(&mut history.declared);
+        let (former, mut follows_new_stage) = (std::mem::take(&mut history.declared), false);
         for (number, stage) in graph.stages.iter().enumerate() {
             let (kind, lateness) = (stage.kind().to_owned(), graph.lateness_of(number));
-            let gap = history.gaps.entry(kind.clone()).or_default();
+            let (gap, route) = (history.gaps.entry(kind.clone()).or_default(), graph.route(number));
             if !history.kinds.contains(&kind) {
                 *gap = Gap { missed_until: watermark, final_until: None };
-            } else if let Some(former) = former.get(&kind).filter(|it| it.lateness < lateness) {
-                gap.final_until = gap.final_until.max(watermark.map(|time| time - former.lateness));
+                follows_new_stage = true;
+            } else if let Some(former) = former.get(&kind) {
+                if follows_new_stage || former.route != route {
+                    gap.final_until = watermark;
+                } else if former.lateness < lateness {
+                    let dropped_until = watermark.map(|time| time - former.lateness);
+                    gap.final_until = gap.final_until.max(dropped_until);
+                }
             }
             if let Some(declaration) = stage.declaration() {
-                history
-                    .declared
-                    .insert(kind, Computed { declaration: declaration.text.clone(), lateness });
+                let declaration = declaration.text.clone();
+                history.declared.insert(kind, Computed { declaration, lateness, route });
             }
         }
         history.kinds = graph.kinds();

@@ -91,6 +91,7 @@ impl Term {
                 (self.lags, self.standby) = (None, None);
                 *self.shared.old_workers.lock() = None;
                 let missed_until = missed_until(&self.shared.graph, time);
+                store.note_unread(&self.shared.graph).await?;
                 store.rewind(starts, missed_until, output == Rewind::Quiet).await.map(|()| reply)?
             }
             Order::Reset { source, positions, reply } => {

@@ -8,12 +8,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::rows::{Row, Scalar};
+use super::rows::Row;
+use super::scalars::{Scalar, Sum, identity};
+use crate::batch::{PartitionId, Stamp};
 use crate::declared::aggregation::Aggregation;
 use crate::error::{Halt, Work};
 use crate::python::process::{Code, as_lines, malformed};
 use crate::python::steps::outcome;
-use crate::python::{Json, fields, keys};
+use crate::python::{Json, keys};
 use crate::steps::Scope;
 use crate::time::Millis;
 use crate::windows::Window;
@@ -21,6 +23,8 @@ use crate::windows::Window;
 pub(super) struct Aggregates {
     pub(super) key: Vec<String>,
     pub(super) columns: Vec<Column>,
+    /// The function that makes the values of the user's own aggregates, if there are any.
+    pub(super) finish: Option<usize>,
     pub(super) code: Arc<Code>,
 }
 
@@ -45,7 +49,7 @@ enum Function {
     Last,
     Collect,
     /// A class of the user's, with the function that merges a list of its states. A step before the stage has put
-    /// the state for one event into the field, and one after it makes the result of such a list.
+    /// the state for one event into the field, and one after it makes the result of such a list for each pane.
     Own {
         class: String,
         merge: usize,
@@ -58,14 +62,16 @@ pub(super) enum Cell {
     #[default]
     Empty,
     Count(u64),
-    /// How many numbers there are, the sum of the whole ones, and that of the others if there are any.
-    Sum(u64, i128, Option<f64>),
+    Sum(Sum),
     Extreme(Scalar, String),
     Distinct(BTreeSet<String>),
-    /// Values with their times. Those of the same time are in the order of their JSON.
-    Timed(Vec<(Millis, String)>),
+    Timed(Vec<(Millis, Option<Source>, String)>),
     States(Vec<String>),
 }
+
+/// The partition, the offset and the path of an event, which order those of the same time. The results of earlier
+/// windows have none, and are in the order of their JSON.
+type Source = ((u16, u16), u64, Vec<u8>);
 
 impl Aggregation for Aggregates {
     type In = Json;
@@ -75,7 +81,7 @@ impl Aggregation for Aggregates {
     type Out = Json;
 
     fn needs_compaction(&self) -> bool {
-        self.columns.iter().any(|column| matches!(column.function, Function::Own { .. }))
+        self.finish.is_some()
     }
 
     fn key_text(&self, event: &Json) -> String {
@@ -86,14 +92,27 @@ impl Aggregation for Aggregates {
         self.key.iter().map(|name| keys::field(&event.text, name).map(String::from)).collect()
     }
 
-    fn summary_of(&self, event: Json, time: Millis) -> Result<Vec<Cell>, String> {
-        self.columns.iter().map(|column| column.cell_of(&event, time)).collect()
+    fn summary_of(&self, event: Json, stamp: &Stamp) -> Result<Vec<Cell>, String> {
+        self.columns.iter().map(|column| column.cell_of(&event, stamp)).collect()
     }
 
     fn merge(&self, cells: &mut Vec<Cell>, others: &Vec<Cell>) {
         cells.resize(self.columns.len(), Cell::Empty);
         for ((cell, other), column) in cells.iter_mut().zip(others).zip(&self.columns) {
             column.function.merge(cell, other);
+        }
+    }
+
+    /// The states of a pane stay together, since a sum of floats depends on how they are grouped.
+    fn merge_pane(&self, cells: &mut Vec<Cell>, pane: &Vec<Cell>) {
+        cells.resize(self.columns.len(), Cell::Empty);
+        for ((cell, other), column) in cells.iter_mut().zip(pane).zip(&self.columns) {
+            match other {
+                Cell::States(states) => {
+                    column.function.merge(cell, &Cell::States(vec![as_list(states.iter())]));
+                }
+                _ => column.function.merge(cell, other),
+            }
         }
     }
 
@@ -121,6 +140,21 @@ impl Aggregation for Aggregates {
                 self.merge_in_python(merge, lists.collect(), scope).await?;
             }
             Ok(())
+        })
+    }
+
+    fn finish_view<'a>(&'a self, results: Vec<Json>, scope: &'a mut Scope) -> Work<'a, Vec<Json>> {
+        Box::pin(async move {
+            let Some(finish) = self.finish.filter(|_| !results.is_empty()) else {
+                return Ok(results);
+            };
+            let (process, rows) =
+                (self.code.process(scope).await?, results.iter().map(|it| &it.text));
+            let lines = process.call(finish, "each", as_lines(rows), &json!({})).await?;
+            lines
+                .into_iter()
+                .map(|line| outcome(line)?.map(Json::of).map_err(Halt::stuck))
+                .collect()
         })
     }
 }
@@ -151,58 +185,44 @@ impl Aggregates {
 }
 
 impl Column {
-    fn cell_of(&self, event: &Json, time: Millis) -> Result<Cell, String> {
+    fn cell_of(&self, event: &Json, stamp: &Stamp) -> Result<Cell, String> {
         let Some(field) = &self.field else { return Ok(Cell::Count(1)) };
         let json = keys::field(&event.text, field)?;
         let scalar = || Scalar::of(json).map_err(|why| format!("in the field {field:?}, {why}"));
         Ok(match self.function {
             _ if json == "null" => Cell::Empty,
             Function::Count => Cell::Count(1),
-            Function::Sum | Function::Mean => match scalar()? {
-                Some(Scalar::Whole(number)) => Cell::Sum(1, number.into(), None),
-                Some(Scalar::Fraction(number)) => Cell::Sum(1, 0, Some(number)),
-                _ => {
-                    return Err(format!(
-                        "in the field {field:?}, {json:.50} is no number: convert it with `map`"
-                    ));
-                }
-            },
+            Function::Sum | Function::Mean => Cell::Sum(Sum::of(json).ok_or_else(|| {
+                format!("in the field {field:?}, {json:.50} is no number: convert it with `map`")
+            })?),
             Function::Min | Function::Max => {
                 scalar()?.map_or(Cell::Empty, |it| Cell::Extreme(it, json.into()))
             }
-            Function::Distinct => {
-                Cell::Distinct([fields::key(json).unwrap_or_else(|_| json.into())].into())
-            }
+            Function::Distinct => Cell::Distinct([identity(json)].into()),
             Function::First | Function::Last | Function::Collect => {
-                Cell::Timed(vec![(time, json.into())])
+                Cell::Timed(vec![(stamp.own_time(), source_of(stamp), json.into())])
             }
             Function::Own { .. } => Cell::States(vec![json.into()]),
         })
     }
 
     fn result(&self, cell: Cell) -> Result<String, String> {
-        let fraction = |number: f64| match number.is_finite() {
-            true => Ok(json!(number).to_string()),
-            false => Err(format!("{} is too large for a number", self.name)),
-        };
+        let too_large = || format!("{} is too large for a number", self.name);
         Ok(match (&self.function, cell) {
             (Function::Count | Function::Distinct, Cell::Empty) => "0".into(),
             (Function::Collect, Cell::Empty) => "[]".into(),
             (_, Cell::Empty) => "null".into(),
             (_, Cell::Count(count)) => count.to_string(),
-            (Function::Mean, Cell::Sum(count, whole, rest)) => {
-                fraction((whole as f64 + rest.unwrap_or(0.0)) / count as f64)?
-            }
-            (_, Cell::Sum(_, whole, None)) => whole.to_string(),
-            (_, Cell::Sum(_, whole, Some(rest))) => fraction(whole as f64 + rest)?,
+            (Function::Mean, Cell::Sum(sum)) => sum.mean().ok_or_else(too_large)?,
+            (_, Cell::Sum(sum)) => sum.total().ok_or_else(too_large)?,
             (_, Cell::Extreme(_, json)) => json,
             (_, Cell::Distinct(values)) => values.len().to_string(),
             (Function::Collect, Cell::Timed(mut values)) => {
                 values.sort();
-                as_list(values.iter().map(|(_, json)| json))
+                as_list(values.iter().map(|(.., json)| json))
             }
             (_, Cell::Timed(mut values)) => {
-                values.pop().map_or_else(|| "null".into(), |(_, json)| json)
+                values.pop().map_or_else(|| "null".into(), |(.., json)| json)
             }
             (_, Cell::States(states)) => as_list(states.iter()),
         })
@@ -241,11 +261,7 @@ impl Cell {
     fn add(&mut self, other: &Self) {
         match (self, other) {
             (Self::Count(own), Self::Count(other)) => *own += other,
-            (Self::Sum(count, whole, rest), Self::Sum(other_count, other_whole, other_rest)) => {
-                (*count, *whole) = (*count + other_count, *whole + other_whole);
-                *rest =
-                    rest.iter().chain(other_rest).copied().reduce(|first, second| first + second);
-            }
+            (Self::Sum(own), Self::Sum(other)) => own.add(other),
             (Self::Distinct(own), Self::Distinct(other)) => own.extend(other.iter().cloned()),
             (Self::Timed(own), Self::Timed(other)) => own.extend_from_slice(other),
             (Self::States(own), Self::States(other)) => own.extend_from_slice(other),
@@ -253,6 +269,11 @@ impl Cell {
             _ => {}
         }
     }
+}
+
+fn source_of(stamp: &Stamp) -> Option<Source> {
+    let PartitionId { source, number } = stamp.partition().filter(|_| stamp.origin().is_none())?;
+    Some(((source, number), stamp.offset, stamp.path().to_vec()))
 }
 
 fn as_list<'a>(values: impl Iterator<Item = &'a String>) -> String {

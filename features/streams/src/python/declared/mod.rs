@@ -2,19 +2,20 @@
 
 mod aggregates;
 mod rows;
+mod scalars;
 
 use std::sync::Arc;
 
 use serde::Deserialize;
 
 use self::aggregates::{Aggregates, Column};
-use self::rows::{Row, Scalar};
+use self::rows::Row;
+use self::scalars::{Scalar, identity};
 use super::Json;
 use super::definition::Definition;
+use super::keys;
 use super::process::Code;
 use super::sources::SourceSpec;
-use super::steps::{Getter, Purpose};
-use super::{fields, keys};
 use crate::declared::join::Join;
 use crate::declared::lookup::Lookup;
 use crate::declared::retractions::add_changes;
@@ -30,11 +31,32 @@ use crate::time::Millis;
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum DeclaredCall {
-    Aggregate { kind: String, key: Vec<String>, windows: WindowsSpec, columns: Vec<Column> },
-    Top { kind: String, key: Vec<String>, count: usize, by: String },
-    Join { kind: String, other: Box<Definition>, on: Vec<String>, within: Millis },
-    Lookup { table: SourceSpec, on: Vec<String> },
+    Aggregate {
+        kind: String,
+        key: Vec<String>,
+        windows: WindowsSpec,
+        columns: Vec<Column>,
+        finish: Option<usize>,
+    },
+    Top {
+        kind: String,
+        key: Vec<String>,
+        count: usize,
+        by: String,
+    },
+    Join {
+        kind: String,
+        other: Box<Definition>,
+        on: Vec<String>,
+        within: Millis,
+    },
+    Lookup {
+        table: SourceSpec,
+        on: Vec<String>,
+    },
     Changes,
+    /// A digest of the functions that the results of the last stage pass.
+    Version(String),
 }
 
 #[derive(Deserialize)]
@@ -48,17 +70,21 @@ pub(super) enum WindowsSpec {
 impl DeclaredCall {
     pub(super) fn apply(&self, graph: &mut Graph, code: &Arc<Code>) {
         match self {
-            Self::Aggregate { kind, key, windows, columns } => {
-                graph.add_step(key_step(kind, key, code));
+            Self::Aggregate { kind, key, windows, columns, finish } => {
+                graph.add_step(group_step(kind, key));
                 let shape = graph.shape_or_mistake(windows.shape());
                 let names: Vec<_> = columns.iter().map(Column::to_string).collect();
                 let what = format!("{} by {key:?}", names.join(", "));
-                let aggregates =
-                    Aggregates { key: key.clone(), columns: columns.clone(), code: code.clone() };
+                let aggregates = Aggregates {
+                    key: key.clone(),
+                    columns: columns.clone(),
+                    finish: *finish,
+                    code: code.clone(),
+                };
                 graph.add_stage(windowing::stage(kind, shape, &what, aggregates));
             }
             Self::Top { kind, key, count, by } => {
-                graph.add_step(key_step(kind, key, code));
+                graph.add_step(group_step(kind, key));
                 let field = by.clone();
                 let top = Top {
                     count: *count,
@@ -74,8 +100,8 @@ impl DeclaredCall {
             }
             Self::Join { kind, other, on, within } => {
                 let mut right = other.build(code).graph;
-                graph.add_step(key_step(kind, on, code));
-                right.add_step(key_step(kind, on, code));
+                graph.add_step(join_step(kind, on));
+                right.add_step(join_step(kind, on));
                 let (key_of, shared) = (Arc::new(|event: &Json| event.key.clone()), on.clone());
                 let join = Join {
                     left_key: key_of.clone(),
@@ -88,6 +114,9 @@ impl DeclaredCall {
                 join.add_to(graph, right, kind, &format!("a join on {on:?}"));
             }
             Self::Lookup { table, on } => lookup(on).add_to(graph, table.table(code)),
+            Self::Version(digest) => {
+                graph.retractions.versions.insert(graph.stages.len() - 1, digest.clone());
+            }
             Self::Changes => add_changes(graph, |result: Json, is_retraction| {
                 Row::of(&result)?.with("retracted", if is_retraction { "true" } else { "false" })
             }),
@@ -105,43 +134,58 @@ impl WindowsSpec {
     }
 }
 
-/// Returns the step that gives each event the key that `by` would give it for the same fields.
-fn key_step(kind: &str, names: &[String], code: &Arc<Code>) -> Box<dyn Step> {
-    let getter = match names {
-        [] => {
-            return each("`group_by`", |_, event: Json, _| {
-                Ok(Some(Json { key: ().text(), ..event }))
-            });
-        }
-        [name] => Getter::Field(name.clone()),
-        _ => Getter::Fields(names.to_vec()),
-    };
-    getter.step(Purpose::Key { kind: kind.to_owned() }, code)
+/// Returns the step that gives each event its key. As in SQL, null is a key like any other.
+fn group_step(kind: &str, names: &[String]) -> Box<dyn Step> {
+    let (kind, names) = (kind.to_owned(), names.to_vec());
+    each("`group_by`", move |_, event: Json, _| {
+        let values = values_of(&event, &names);
+        let key = key_of(&values.map_err(|why| format!("it has no key for {kind}: {why}"))?);
+        Ok(Some(Json { key, ..event }))
+    })
 }
 
-/// An event that matches no row gets null in the columns of the table.
+/// Does the same for a join, and drops the events that can have no partner.
+fn join_step(kind: &str, names: &[String]) -> Box<dyn Step> {
+    let (kind, names) = (kind.to_owned(), names.to_vec());
+    each("`join`", move |_, event: Json, _| {
+        let key = matching_key(&event, &names);
+        let key = key.map_err(|why| format!("it has no key for {kind}: {why}"))?;
+        Ok(key.map(|key| Json { key, ..event }))
+    })
+}
+
+/// An event gets null in each column of the table for which it finds no value.
 fn lookup(on: &[String]) -> Lookup<Json, Json, Json> {
     let (names, shared) = (on.to_vec(), on.to_vec());
-    let key_of = move |event: &Json| {
-        let mut parts = Vec::new();
-        for name in &names {
-            match keys::field(&event.text, name)? {
-                "null" => return Ok(None),
-                value => parts.push(fields::key(value)?),
-            }
-        }
-        Ok(Some(compound_key(parts)))
-    };
+    let key_of = move |event: &Json| matching_key(event, &names);
     Lookup {
         event_key: Box::new(key_of.clone()),
         row_key: Box::new(key_of),
-        combine: Box::new(move |event, row, first| {
-            let row = match (row, first) {
-                (Some(row), _) => Row::of(row)?,
-                (None, Some(first)) => Row::of(first)?.as_nulls(),
-                (None, None) => Row::default(),
-            };
-            Row::of(&event)?.joined(&row, &shared)
+        columns_of: Some(|row| {
+            Row::of(row).map(|row| row.names().map(String::from).collect()).unwrap_or_default()
         }),
+        combine: Box::new(move |event, row, columns| {
+            let row = row.map(Row::of).transpose()?.unwrap_or_default();
+            Row::of(&event)?.joined(&row.completed(columns), &shared)
+        }),
+    }
+}
+
+/// Returns `None` if a part of the key is null, which matches nothing.
+fn matching_key(event: &Json, names: &[String]) -> Result<Option<String>, String> {
+    let values = values_of(event, names)?;
+    Ok((!values.contains(&"null")).then(|| key_of(&values)))
+}
+
+fn values_of<'a>(event: &'a Json, names: &[String]) -> Result<Vec<&'a str>, String> {
+    names.iter().map(|name| keys::field(&event.text, name)).collect()
+}
+
+/// Text and whole numbers give the key that `by` would give.
+fn key_of(values: &[&str]) -> String {
+    match values {
+        [] => ().text(),
+        [value] => identity(value),
+        _ => compound_key(values.iter().map(|value| identity(value))),
     }
 }

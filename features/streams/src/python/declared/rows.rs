@@ -1,10 +1,8 @@
 //! Takes objects of JSON apart and puts them together, without parsing their values.
 
 use std::borrow::Cow;
-use std::cmp::Ordering;
 
 use mobula_connectors::{BYTES_MARK, Fields, fields};
-use serde::{Deserialize, Serialize};
 
 use crate::define::text;
 use crate::python::Json;
@@ -12,14 +10,6 @@ use crate::python::Json;
 /// The names and the values of an object, in their order.
 #[derive(Default)]
 pub(super) struct Row<'a>(Fields<'a>);
-
-/// A value that can be compared. Numbers come before text.
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) enum Scalar {
-    Whole(i64),
-    Fraction(f64),
-    Text(String),
-}
 
 impl<'a> Row<'a> {
     pub(super) fn of(event: &'a Json) -> Result<Self, String> {
@@ -39,8 +29,18 @@ impl<'a> Row<'a> {
         self.0.push((name.into(), value));
     }
 
-    pub(super) fn as_nulls(&self) -> Self {
-        Self(self.0.iter().map(|(name, _)| (name.clone(), "null")).collect())
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(name, _)| &**name)
+    }
+
+    /// Adds null under each of these names that it lacks.
+    pub(super) fn completed(mut self, names: &'a [String]) -> Self {
+        for name in names {
+            if !self.has(name) {
+                self.push(&**name, "null");
+            }
+        }
+        self
     }
 
     /// Returns the event with one more field.
@@ -82,39 +82,5 @@ impl<'a> Row<'a> {
 
     fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(other, _)| other == name)
-    }
-}
-
-impl Scalar {
-    /// Returns `None` for null.
-    pub(super) fn of(json: &str) -> Result<Option<Self>, String> {
-        let scalar = match json.as_bytes().first() {
-            Some(b'n') => return Ok(None),
-            Some(b't') => Some(Self::Whole(1)),
-            Some(b'f') => Some(Self::Whole(0)),
-            Some(b'"') => serde_json::from_str(json).ok().map(Self::Text),
-            _ => json.parse().map(Self::Whole).or_else(|_| json.parse().map(Self::Fraction)).ok(),
-        };
-        scalar.map(Some).ok_or_else(|| format!("{json:.50} is neither a number nor text"))
-    }
-}
-
-impl PartialOrd for Scalar {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        match (self, other) {
-            (Self::Whole(first), Self::Whole(second)) => first.partial_cmp(second),
-            (Self::Whole(first), Self::Fraction(second)) => (*first as f64).partial_cmp(second),
-            (Self::Fraction(first), Self::Whole(second)) => first.partial_cmp(&(*second as f64)),
-            (Self::Fraction(first), Self::Fraction(second)) => first.partial_cmp(second),
-            (Self::Text(first), Self::Text(second)) => first.partial_cmp(second),
-            (Self::Text(_), _) => Some(Ordering::Greater),
-            (_, Self::Text(_)) => Some(Ordering::Less),
-        }
-    }
-}
-
-impl PartialEq for Scalar {
-    fn eq(&self, other: &Self) -> bool {
-        self.partial_cmp(other) == Some(Ordering::Equal)
     }
 }

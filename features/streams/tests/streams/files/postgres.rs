@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::FutureExt;
-use mobula_connectors::{Output, PostgresOutput};
+use mobula_connectors::{Output, PostgresOutput, Standing};
 use mobula_node::testing::{eventually, in_time};
 use mobula_streams::{Sink, Source, StreamState, StreamsNode};
 use test_support::Postgres;
@@ -186,7 +186,11 @@ async fn a_retraction_deletes_its_row_unless_a_later_result_updates_that() {
         };
         let rows: Vec<_> = changes.iter().map(row).collect();
         let mut items = items(&rows.iter().map(String::as_str).collect::<Vec<_>>());
-        items.iter_mut().zip(changes).for_each(|(item, change)| item.is_retraction = change.0);
+        for (item, (is_retraction, _, n)) in items.iter_mut().zip(changes) {
+            item.standing =
+                if *is_retraction { Standing::Retraction } else { Standing::Provisional };
+            item.time = (n / 10).into();
+        }
         database.output(options).open("test").await.unwrap().write(round, &items).await
     };
     let by_primary_key = [("primary_key", "true")];
@@ -195,7 +199,8 @@ async fn a_retraction_deletes_its_row_unless_a_later_result_updates_that() {
         [(true, "a", 1), (false, "a", 2), (true, "b", 1), (false, "c", 1), (true, "c", 1)];
     write(&by_primary_key, 2, &changes).await.unwrap();
     assert_eq!(database.sql("SELECT id, k, n FROM t"), "1|a|2");
-    assert_refused(write(&[("upsert", "k")], 3, &[(true, "a", 2)]).await, "add `window_start`");
+    let two_windows = [(false, "a", 3), (false, "a", 13)];
+    assert_refused(write(&by_primary_key, 3, &two_windows).await, "add `window_start`");
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use mobula_actors::{Fault, Wire};
-use mobula_connectors::{Input, Item, LinesInput, Output, Position, Reader, Rest};
+use mobula_connectors::{Input, Item, LinesInput, Output, Position, Reader, Rest, Standing};
 use mobula_durable::{Durable, DurableBuilder, Journal};
 use mobula_node::Node;
 use mobula_node::testing::{eventually, in_time};
@@ -104,7 +104,7 @@ pub(crate) fn items(values: &[&str]) -> Vec<Item> {
             time: 0,
             key: None,
             value: it.as_bytes().to_vec().into(),
-            is_retraction: false,
+            standing: Standing::Final,
         })
         .collect()
 }
