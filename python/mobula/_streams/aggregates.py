@@ -56,12 +56,12 @@ def max_of(field: str) -> Aggregate:
 
 
 def first_of(field: str) -> Aggregate:
-    """Takes the value of a field with the earliest event time. Among equal times, the source's order counts."""
+    """Takes the value of a field with the earliest event time. Of equal times, the source's order counts."""
     return _of("first", field)
 
 
 def last_of(field: str) -> Aggregate:
-    """Takes the value of a field with the latest event time. Among equal times, the source's order counts."""
+    """Takes the value of a field with the latest event time. Of equal times, the source's order counts."""
     return _of("last", field)
 
 

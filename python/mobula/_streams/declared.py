@@ -135,5 +135,8 @@ def _column(name: str, aggregate: Aggregate | type) -> dict[str, Any]:
         return {"name": name, "function": aggregate.function, "field": aggregate.field}
     # The states of a class with other fields would give a part of a window as the whole.
     fields = ", ".join(sorted(it.name for it in dataclasses.fields(aggregate)))
-    own = {"class": f"{aggregate.__name__}({fields})", "merge": Part(OwnAggregates, {name: aggregate}, "merge")}
+    own = {
+        "class": f"{aggregate.__name__}({fields})",
+        "merge": Part(OwnAggregates, {name: aggregate}, "merge"),
+    }
     return {"name": name, "function": {"own": own}, "field": state_field(name)}

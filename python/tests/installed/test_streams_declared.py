@@ -31,7 +31,8 @@ TOP_ITEMS = f"""{CLICKED}, popular AS (
             count(*) AS clicks, count(DISTINCT user_id) AS users
         FROM clicked, range(12) AS hops (hop) GROUP BY ALL)
     SELECT category, start,
-        row_number() OVER (PARTITION BY category, start ORDER BY clicks DESC, item) AS rank, item, clicks, users
+        row_number() OVER (PARTITION BY category, start ORDER BY clicks DESC, item) AS rank,
+        item, clicks, users
     FROM popular QUALIFY rank <= 10"""
 VISITS = f"""{CLICKED}, marked AS (
         SELECT *, time - lag(time) OVER (PARTITION BY user_id ORDER BY time) >= 1800000 AS is_new FROM clicked
@@ -150,8 +151,8 @@ class Aggregates(StreamCase):
         path = self.folder / "in.jsonl"
         events = streams.json_lines(path).follow().time("time").disorder(0).idle_after(inf)
         totals = events.group_by().hopping(0.02, every=0.01).aggregate(total=Total)
-        rounds = [(1, [(0, 0.1), (10, 0.2), (11, 0.3), (50, 0)]), (1, [(5, 1), (51, 0)]), (2, [(6, 1), (52, 0)])]
-        records = 0
+        timely, records = [(0, 0.1), (10, 0.2), (11, 0.3), (50, 0)], 0
+        rounds = [(1, timely), (1, [(5, 1), (51, 0)]), (2, [(6, 1), (52, 0)])]
         for factor, values in rounds:
             append(path, [{"time": time, "n": n} for time, n in values])
             records += len(values)
@@ -252,7 +253,8 @@ class Joins(StreamCase):
         notes = append(self.folder / "notes.jsonl", [{"item": "AB", "a": 1}, {"item": "CD", "b": 2}])
         events = self.source([{"item": "AB"}])
         blocked = streams.csv(self.folder / "blocked.csv").option("header", True)
-        for table in blocked, streams.json_lines(notes), *(streams.postgres(url, it) for it in ("codes", "nothing")):
+        tables = [streams.postgres(url, it) for it in ("codes", "nothing")]
+        for table in [blocked, streams.json_lines(notes), *tables]:
             events = events.lookup(table, on="item")
         expected = {"item": "AB", "reason": None, "a": 1, "b": None, "code": 1, "price": None}
         self.assertEqual(self.results(events), [expected])
