@@ -37,9 +37,9 @@ pub(crate) struct History {
     #[serde(default)]
     pub(crate) created_at: Millis,
     /// The name of the source in each *slot*, which is what [`PartitionId::source`] counts. It is empty if that
-    /// source was reset, and so has moved to a new slot.
+    /// source was reset, and so has moved to a new slot, or was removed before it had records.
     pub(crate) sources: Vec<String>,
-    /// The number of sources up to the last one that has had records. The others may still be replaced.
+    /// The number of sources up to the last one that has had records. The others may simply be removed.
     pub(crate) sources_read: usize,
     pub(crate) kinds: Vec<String>,
     /// For each kind whose state was dropped, the part from which its sections count again.
@@ -72,6 +72,9 @@ pub(crate) struct History {
     /// What each kind lacks beyond that.
     #[serde(default)]
     pub(crate) gaps: BTreeMap<String, Gap>,
+    /// The lateness and the `keep` of each kind that has handlers.
+    #[serde(default)]
+    pub(crate) retentions: BTreeMap<String, [Millis; 2]>,
     /// The kinds of the declared stages.
     #[serde(default)]
     pub(crate) declared: BTreeMap<String, Computed>,
@@ -97,6 +100,7 @@ pub(crate) struct Gap {
     /// It has not seen all events up to this time.
     pub(crate) missed_until: Option<Millis>,
     /// The windows that end by this time are final, because a deploy has changed what their revision would need.
+    /// For handlers, it is the start of the last window that may have been deleted with its key.
     pub(crate) final_until: Option<Millis>,
 }
 

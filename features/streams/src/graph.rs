@@ -266,10 +266,12 @@ impl Graph {
 
     /// Returns a number that is the same on all nodes whose definitions can work together.
     pub(crate) fn shape(&self) -> u32 {
-        let steps: Vec<_> = self.steps.iter().map(Vec::len).collect();
-        let fields: Vec<_> = self.stages.iter().map(|stage| stage.fields()).collect();
+        let stages: Vec<_> = (0..)
+            .zip(&self.stages)
+            .map(|(n, it)| (it.kind(), it.fields(), it.keep(), self.lateness_of(n), self.route(n)))
+            .collect();
         let shape =
-            (SITES_VERSION, self.source_names(), self.kinds(), fields, steps, self.sink_names());
+            (SITES_VERSION, self.source_names(), self.steps[0].len(), stages, self.sink_names());
         crc32fast::hash(format!("{shape:?}").as_bytes())
     }
 

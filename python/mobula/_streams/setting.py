@@ -53,6 +53,8 @@ class Setting:
         self.sends_once = False
         #: The stage has not seen all events up to this time, because it was added or rewound.
         self.missed_until: int | None = None
+        #: Windows that begin by this time may have been deleted with their keys, under shorter settings.
+        self.freed_until: int | None = None
         #: The time that the stream has reached, if the event is late.
         self.late_at: int | None = None
         #: The window from whose result the event follows.
@@ -89,7 +91,10 @@ class Setting:
 
     def may_have_lost(self, start: int) -> bool:
         """Whether a window from this time on may have been deleted together with its key."""
-        return self.keep is not None and self.late_at is not None and self.late_at - start >= self.keep
+        if self.late_at is None:
+            return False
+        was_freed = self.freed_until is not None and start <= self.freed_until
+        return was_freed or (self.keep is not None and self.late_at - start >= self.keep)
 
     def add_closing(self, field: int, window: Origin) -> None:
         """Windows with the same source that are closed in a row have one result."""

@@ -52,6 +52,7 @@ class Stage(Entries):
         lateness: dict[str, int],
         sends_once: bool,
         missed_until: int | None,
+        freed_until: int | None = None,
         **rest: Any,
     ) -> list[str]:
         """Returns the outputs, and then a line about the round."""
@@ -59,10 +60,11 @@ class Stage(Entries):
         current.lateness, current.windows, current.keep = lateness["span"], lateness["windows"], self.keep
         current.results, current.missed_until = lateness["results"], missed_until
         current.orders, current.sends_once = work.ctx._orders, sends_once
+        current.freed_until = freed_until
         try:
             work.handle_all(keys, times)
         finally:
-            current.orders = current.missed_until = None
+            current.orders = current.missed_until = current.freed_until = None
         self.changed.update(keys)
         self.logged_bytes += sum(map(len, events.lines)) + CALL_BYTES * (len(keys) + len(work.fired))
         if self.logged_bytes > CALL_LOG_BYTES:
@@ -98,7 +100,8 @@ class Round:
         #: After the end of the input, whether the timers of a key come to an end.
         self.endings: dict[str, bool] = {}
         #: They have the names that `features/streams/src/steps/doubts.rs` gives them.
-        self.doubts: Counter[str] = Counter()
+        self.doubts: Counter[str] = Counter(shared_object=stage.codec.shared_objects)
+        stage.codec.shared_objects = 0
 
     def handle_all(self, keys: list[str], times: list[int]) -> None:
         stage, ctx, overdue = self.stage, self.ctx, self.overdue

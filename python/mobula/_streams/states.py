@@ -55,6 +55,9 @@ class StateCodec:
         # These two belong to the state that is being loaded or dumped.
         self.reading = Reading(Rules())
         self.kept: Kept | None = None
+        self._visited: set[int] = set()
+        #: How often a state had one mutable object in two places, which comes back as two.
+        self.shared_objects = 0
         self._codec = _codec(kind, self)
 
     def dump(self, value: Any, kept: Kept | None = None) -> Any:
@@ -62,7 +65,12 @@ class StateCodec:
         self.kept = kept
         if kept is not None:
             kept.follow(value)
+        self._visited.clear()
         return self._codec.dump(value)
+
+    def visit(self, mutable: object) -> None:
+        self.shared_objects += id(mutable) in self._visited
+        self._visited.add(id(mutable))
 
     def load(self, stored: Any) -> Any:
         return self.load_state(stored)[0]
@@ -192,6 +200,8 @@ def _tuple(codecs: list[Codec]) -> Codec:
 def _collection(kind: Any, item: Codec, owner: StateCodec) -> Codec:
     def dump(value: Any) -> Any:
         items = list(map(item.dump, _exactly(kind, value)))
+        if kind not in (tuple, frozenset):
+            owner.visit(value)
         return {"items": items, "maxlen": value.maxlen} if kind is deque else items
 
     def load(stored: Any) -> Any:
@@ -208,6 +218,7 @@ def _mapping(kind: Any, keys: Codec, values: Codec, factory: Any, owner: StateCo
 
     def dump(value: Any) -> Any:
         pairs = [(keys.dump(key), values.dump(it)) for key, it in _exactly(kind, value).items()]
+        owner.visit(value)
         if kind is defaultdict and value.default_factory is not factory:
             raise Mismatch("has a defaultdict whose factory is not the declared type of its values")
         return dict(pairs) if all(type(key) is str for key, _ in pairs) else pairs
@@ -235,6 +246,8 @@ def _dataclass(kind: Any, owner: StateCodec) -> Codec:
                 stored[name] = codec.dump(getattr(value, name))
         except Mismatch as error:
             raise error.within(f".{name}") from None
+        if not kind.__dataclass_params__.frozen:
+            owner.visit(value)
         if owner.kept is not None:
             owner.kept.add_to(stored, value)
             if current.called_until is not None:

@@ -90,6 +90,12 @@ FORMS = [
 
 
 class States(unittest.TestCase):
+    def test_one_object_in_two_places_is_counted_for_a_warning(self):
+        codec, leaf = codec_of(Tree), Tree()
+        for children, count in ([leaf, Tree()], 0), ([leaf], 0), ([leaf, leaf], 2):
+            codec.dump(Tree(children))
+            self.assertEqual(codec.shared_objects, count)
+
     def test_no_annotation_of_a_window_is_evaluated_since_python_3_9_cannot(self):
         windows = streams.Sliding, streams.Tumbling, streams.Session, streams.Decayed
         shop = make_dataclass("Shop", [(it.__name__, it) for it in windows] + [("tree", Tree)])

@@ -133,10 +133,6 @@ pub struct Tx<E: Entity> {
     /// Whether the message comes from the step of a workflow.
     pub(crate) is_for_step: bool,
     /// Whether an earlier handler has sent a message that is not in the journal yet.
-    #[cfg_attr(
-        not(feature = "schedules"),
-        expect(dead_code, reason = "only schedules look there")
-    )]
     pub(crate) follows_unsaved_message: bool,
 }
 

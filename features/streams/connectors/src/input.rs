@@ -91,6 +91,12 @@ pub trait Input: Send + Sync + 'static {
         Box::pin(async { Ok(Vec::new()) })
     }
 
+    /// Returns the time from which it has all records, but at least this one. Retention may have deleted earlier
+    /// ones. This must not block its thread.
+    fn complete_from(&self, time: i64) -> Outcome<'_, i64> {
+        Box::pin(async move { Ok(time) })
+    }
+
     /// Returns the lowest offset that a record after a position can have, if it can be rewound.
     fn offset_after(&self, _position: &Position) -> Option<u64> {
         None

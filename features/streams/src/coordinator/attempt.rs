@@ -41,6 +41,8 @@ pub(super) struct Attempt<'a> {
     pub(super) sites: Sites,
     /// Whether it takes no more records, so that it can end with a checkpoint.
     pub(super) is_closing: bool,
+    /// Why the stream cannot go on once the attempt has closed.
+    pub(super) last_halt: Option<Halt>,
     pub(super) store: &'a mut Store,
     pub(super) reads: Reads,
     frontier: Frontier,
@@ -87,6 +89,7 @@ impl<'a> Attempt<'a> {
         let reports = plan.readers.len() + plan.workers.len() * graph.stages.len();
         Self {
             is_closing: false,
+            last_halt: None,
             frontier: Frontier::new(partitions, last.newest, now()),
             rounds: Rounds::after(history.checkpoint.tick, graph.sinks.len(), reports),
             checkpoints: Checkpoints::new(graph.checkpoint_interval(), Instant::now()),

@@ -42,6 +42,9 @@ use crate::protocol::{Question, StreamsMsg};
 use crate::status::{StreamState, StreamStatus};
 use crate::time::backoff;
 
+/// A stream that pauses for longer between two attempts has failed several times, and is not about to recover.
+const RECOVERY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 /// How often a stream looks for new partitions while one gives nothing, as it may when its topic has grown.
 const HURRIED_DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 const BAD_RECORDS_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -225,7 +228,7 @@ impl Term {
                 let is_overdue =
                     closing_since.get_or_insert_with(Instant::now).elapsed() > HANDOVER_TIMEOUT;
                 if attempt.is_saved() || has_lost_a_node || is_overdue {
-                    return Ok(());
+                    return attempt.last_halt.take().map_or(Ok(()), Err);
                 }
             }
             if published.elapsed() >= STATUS_INTERVAL {
@@ -296,8 +299,12 @@ impl Term {
         let mut end = pin!(timeout(longest, self.hosts_change()));
         let (reason, repair) = stuck.unzip();
         self.measure_lags(store).await;
+        // The checkpoint is older than what has been delivered, so reads first wait for a recovery.
+        let is_recovering = longest < RECOVERY_PAUSE_MAX && !store.history.rounds.is_empty();
         loop {
-            self.read_from_checkpoint(store, reason).await;
+            if !is_recovering {
+                self.read_from_checkpoint(store, reason).await;
+            }
             tokio::select! {
                 Some(question) = self.questions.recv() => self.take_question(question, repair.flatten(), reason).await,
                 () = sleep(STATUS_INTERVAL) => {

@@ -1,6 +1,7 @@
 //! What a declared window computes.
 
 use mobula_actors::Wire;
+use mobula_node::check::Description;
 
 use crate::batch::Stamp;
 use crate::error::Work;
@@ -20,6 +21,9 @@ pub(crate) trait Aggregation: Send + Sync + 'static {
     fn needs_compaction(&self) -> bool {
         false
     }
+
+    /// Adds the types that the program has chosen for the state.
+    fn describe(_subject: &str, _program: &mut Description) {}
 
     fn key_text(&self, event: &Self::In) -> String;
 

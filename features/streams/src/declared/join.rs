@@ -84,6 +84,7 @@ impl<L: Wire, R: Wire, U: Wire> Join<L, R, U> {
                 text: format!("{what} within {within} ms"),
                 reach: Reach::Join(within),
             },
+            describe: |subject, program| program.stored::<(L, R)>(subject),
             key_of: Arc::new(move |event| keys.key_of(event)),
             start: Box::new(move |number, lateness| {
                 let name = StageName::new(number, &name);

@@ -23,6 +23,7 @@ pub(crate) mod windowing;
 
 use bytes::Bytes;
 use mobula_actors::Wire;
+use mobula_node::check::Description;
 use serde::Serialize;
 
 use self::shape::Shape;
@@ -52,6 +53,7 @@ pub(crate) enum Reach {
 pub(crate) struct Declared<T> {
     kind: String,
     declaration: Declaration,
+    describe: fn(&str, &mut Description),
     key_of: KeyOf<T>,
     start: Box<dyn Fn(usize, Millis) -> Box<dyn Stage> + Send + Sync>,
 }
@@ -73,6 +75,10 @@ impl<T: Wire> Keyed for Declared<T> {
 
     fn fields(&self) -> Vec<String> {
         vec![self.declaration.text.clone()]
+    }
+
+    fn describe(&self, subject: &str, program: &mut Description) {
+        (self.describe)(subject, program);
     }
 
     fn declaration(&self) -> Option<&Declaration> {

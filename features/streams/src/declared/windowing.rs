@@ -46,6 +46,7 @@ pub(crate) fn stage<A: Aggregation>(
             text: format!("{what} in {shape}"),
             reach: Reach::Window(shape),
         },
+        describe: A::describe,
         key_of: Arc::new(move |event| keys.key_text(event)),
         start: Box::new(move |number, lateness| {
             let keep = shape.length_max().saturating_add(lateness).saturating_add(1);

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use mobula_actors::Wire;
+use mobula_node::check::Description;
 use serde::{Deserialize, Serialize};
 
 use super::{Source, Stream, compound_key};
@@ -310,6 +311,10 @@ impl<T: Wire, K: Key, V: Merge + Wire, U: Wire> Aggregation for Functions<T, K, 
     type Key = K;
     type Summary = V;
     type Out = U;
+
+    fn describe(subject: &str, program: &mut Description) {
+        program.stored::<(K, V)>(subject);
+    }
 
     fn key_text(&self, event: &T) -> String {
         (self.key)(event).text()

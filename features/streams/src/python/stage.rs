@@ -58,6 +58,7 @@ struct Round<'a> {
     lateness: Lateness,
     sends_once: bool,
     missed_until: Option<Millis>,
+    freed_until: Option<Millis>,
     /// The index, the own time and the origin of each event that is late or has one, and whether it is skipped.
     unusual: Vec<(usize, Millis, Option<Origin>, bool)>,
     skipped_timers: Vec<(Millis, String)>,
@@ -86,6 +87,10 @@ struct Handled {
 impl Keyed for Class {
     fn kind(&self) -> &str {
         &self.kind
+    }
+
+    fn keep(&self) -> Option<Millis> {
+        self.keep
     }
 
     fn fields(&self) -> Vec<String> {
@@ -228,6 +233,7 @@ impl Actors {
             lateness: scope.lateness,
             sends_once: scope.sends_once[self.name.number],
             missed_until: scope.gaps[self.name.number].missed_until,
+            freed_until: scope.gaps[self.name.number].final_until,
             unusual: unusual.collect(),
             skipped_timers: repairs
                 .skipped

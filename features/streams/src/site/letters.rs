@@ -193,6 +193,8 @@ pub(crate) enum Notice {
     },
     Remark(Child, Remark),
     Halt(Halt),
+    /// A reader can read no further, but still takes part in the checkpoint that comes before this halt.
+    Exhausted(Halt),
 }
 
 /// What a reader has found in a partition.

@@ -18,7 +18,7 @@ use super::post::{Post, conclude};
 use crate::archive;
 use crate::batch::{Event, Events, PartitionId, Stamp};
 use crate::destination::Encoded;
-use crate::error::Halt;
+use crate::error::{Halt, Repair};
 use crate::format::{Chunk, Progress, Round, Section};
 use crate::status::SetAside;
 use crate::steps::Refusal;
@@ -88,7 +88,14 @@ impl Actor for StreamReader {
             ReaderMsg::Describe(round, refused) => self.write_dead_letters(round, refused).await,
             // Its timer may fire once more after `Close`.
             ReaderMsg::ReadAhead if self.feed.is_none() => Ok(()),
-            ReaderMsg::ReadAhead => self.read_ahead(ctx).await,
+            ReaderMsg::ReadAhead => match self.read_ahead(ctx).await {
+                // Its rounds since the checkpoint could not be repeated.
+                Err(halt @ Halt::Stuck { repair: Some(Repair::ResetSource(_)), .. }) => {
+                    self.chain.post.notify(Notice::Exhausted(halt));
+                    Ok(())
+                }
+                result => result,
+            },
             ReaderMsg::Stored => self.confirm(),
             ReaderMsg::Close => {
                 (self.feed, self.held) = (None, Held::default());

@@ -21,6 +21,7 @@ pub(crate) enum Doubt {
     BeyondLateness,
     SentOnce,
     LongPartialSession,
+    SharedObject,
 }
 
 impl Doubt {
@@ -80,6 +81,9 @@ impl Doubt {
             }
             Self::LongPartialSession => {
                 "has withheld a session that began before it did and lasted long, so the window of a later stage in which that ends lacks it: to get it, rewind the stream to before its start"
+            }
+            Self::SharedObject => {
+                "has one object in two places of a state, which are two objects after a restart or a failed call: store a copy, or keep it in one place and refer to it by its key or index"
             }
             Self::SentOnce => {
                 "has left late events out, because it sends each result once: raise `disorder`, or let it retract results, for which `lateness` must not be 0, and only declared stages, PostgreSQL with `upsert`, or `changes()` may follow it"

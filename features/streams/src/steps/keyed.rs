@@ -34,6 +34,10 @@ impl<A: StreamActor> Keyed for ByKey<A> {
         state.as_object().into_iter().flat_map(|fields| fields.keys().cloned()).collect()
     }
 
+    fn keep(&self) -> Option<Millis> {
+        A::KEEP
+    }
+
     fn describe(&self, subject: &str, program: &mut Description) {
         program.stored::<A>(subject);
     }

@@ -42,6 +42,10 @@ pub(crate) trait Keyed: Send + Sync {
     fn kind(&self) -> &str;
     /// Returns the names of the fields of its state. Old code would drop a new field of a key that it gets.
     fn fields(&self) -> Vec<String>;
+    /// Returns after how long without an event its actors are deleted.
+    fn keep(&self) -> Option<Millis> {
+        None
+    }
     /// Adds the type of a state in Rust.
     fn describe(&self, _subject: &str, _program: &mut Description) {}
     /// Returns the fields of a state in Python.

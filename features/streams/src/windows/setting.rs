@@ -51,6 +51,8 @@ pub(crate) struct Setting {
     pub(crate) sends_once: bool,
     /// The stage has not seen all events up to this time, because it was added or rewound.
     pub(crate) missed_until: Option<Millis>,
+    /// Windows that begin by this time may have been deleted with their keys, under shorter settings than today's.
+    pub(crate) freed_until: Option<Millis>,
     /// The time that the stream has reached, if the event is late.
     pub(crate) late_at: Option<Millis>,
     pub(crate) origin: Option<Origin>,
@@ -179,6 +181,7 @@ impl Setting {
     pub(super) fn may_have_lost(&self, start: Millis) -> bool {
         let now = self.late_at.unwrap_or(NEVER);
         self.keep.is_some_and(|keep| now.saturating_sub(start) >= keep)
+            || (self.late_at.is_some() && self.freed_until >= Some(start))
     }
 }
 

@@ -104,7 +104,9 @@ async fn a_subject_selects_messages() {
 async fn expired_messages_and_a_replaced_stream_are_passed_only_on_request() {
     let Some(server) = Server::start().await else { return };
     server.send("shop.paid", ["a", "b", "c", "d"]).await;
+    assert_eq!(server.input("SHOP", &[]).complete_from(5).await.unwrap(), 5);
     server.purge_before(4).await;
+    assert!(server.input("SHOP", &[]).complete_from(5).await.unwrap() > 1_735_689_600_000);
     for (position, cause) in [("2", "messages 2 to 3 have expired"), ("9", "replaced")] {
         let mut reader = open(&server.input("SHOP", &[]), Some(position)).await;
         assert!(fault_with(&mut *reader, cause).await.is_permanent());

@@ -14,6 +14,18 @@ use crate::{begin, fault_with, open, read, texts};
 const NEW_YEAR: i64 = 1_735_689_600_000;
 
 #[tokio::test]
+async fn a_topic_is_complete_from_the_oldest_record_that_retention_has_left() {
+    let topic = Topic::on_test_broker(1);
+    for time in [NEW_YEAR, NEW_YEAR + 10, NEW_YEAR + 20] {
+        topic.send_rows(time, &[("k", Some("a"))]);
+    }
+    assert_eq!(topic.input().complete_from(5).await.unwrap(), 5);
+    topic.broker().expire("events", 0, 1);
+    assert_eq!(topic.input().complete_from(5).await.unwrap(), NEW_YEAR + 10);
+    assert_eq!(topic.input().complete_from(NEW_YEAR + 11).await.unwrap(), NEW_YEAR + 11);
+}
+
+#[tokio::test]
 async fn a_stream_begins_at_the_end_at_a_time_or_where_a_group_is() {
     let topic = Topic::on_test_broker(1);
     topic.send_rows(NEW_YEAR - 1, &[("k", Some("a")), ("k", Some("b"))]);

@@ -22,6 +22,8 @@ pub(crate) struct Log {
     pub(crate) partitions: Vec<Vec<String>>,
     pub(crate) is_closed: bool,
     pub(crate) is_down: bool,
+    /// The next fetch reports that it was created anew.
+    pub(crate) is_replaced: bool,
     /// It has records, but gives none, like a broker with an open transaction.
     pub(crate) holds_back: bool,
     pub(crate) begins_at_end: bool,
@@ -136,7 +138,10 @@ struct Cursor {
 impl Reader for Cursor {
     fn fetch(&mut self, partition: u32, limit: usize) -> Outcome<'_, Fetched> {
         Box::pin(async move {
-            let (log, next) = (self.topic.0.lock(), self.next.get_mut(&partition).unwrap());
+            let (mut log, next) = (self.topic.0.lock(), self.next.get_mut(&partition).unwrap());
+            if std::mem::take(&mut log.is_replaced) {
+                return Err(mobula_connectors::replaced("it was created anew"));
+            }
             if log.is_down {
                 return Err(Fault::new("it is down"));
             }

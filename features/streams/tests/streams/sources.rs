@@ -1,5 +1,7 @@
 //! One source can be moved, dropped or replaced, and the state stays.
 
+use std::time::Duration;
+
 use mobula_streams::StreamState::{Finished, Stuck};
 use mobula_streams::{Source, StreamsNode};
 use tempfile::tempdir;
@@ -57,6 +59,37 @@ async fn a_reset_moves_only_its_source() {
     assert!(refusal.contains("\"topic\", \"likes\""), "{refusal}");
 }
 
+/// SS-2.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_without_records_passes_its_position_to_no_other() {
+    let (views, likes) = (Topic::of([(1, "a", 1)]), Topic::of([(2, "a", 10)]));
+    likes.0.lock().name = "likes";
+    likes.0.lock().begins_at_end = true;
+    let folder = tempdir().unwrap();
+    let node = start(folder.path(), totals(sales(&views).merge(sales(&likes)))).await;
+    assert_eq!(total(&node).await, 1);
+    node.stream(NAME).reset("topic", None).await.unwrap();
+    assert_eq!(total(&node).await, 2);
+    node.stream(NAME).reset("likes", None).await.unwrap();
+    assert_eq!(total(&node).await, 12);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_was_handled_before_a_source_was_replaced_stays_in_the_state() {
+    let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
+    topic.push(0, [(1, "a", 1), (2, "b", 0)]);
+    let stream = totals(sales(&topic)).write(out.sink());
+    let node = start(folder.path(), stream.checkpoint_interval(Duration::from_hours(1))).await;
+    out.at_least::<i64>(1).await;
+    topic.0.lock().is_replaced = true;
+    assert_reason(&node, Stuck, &["created anew"]).await;
+    topic.0.lock().partitions[0].clear();
+    topic.push(0, [(3, "a", 10)]);
+    topic.close();
+    node.stream(NAME).accept().await.unwrap();
+    assert_eq!(total(&node).await, 11);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_that_was_replaced_is_read_from_its_start_on_request() {
     let folder = tempdir().unwrap();
@@ -86,7 +119,7 @@ async fn a_first_record_in_seconds_can_be_skipped() {
 async fn an_outage_that_outlasts_the_tombstones_of_a_table_has_a_warning() {
     let (topic, folder) = (Topic::of([(1, "a", 1)]), tempdir().unwrap());
     for (hours, is_warned) in [(0, false), (1, false), (0, true)] {
-        topic.0.lock().outage_max = Some(std::time::Duration::from_hours(hours));
+        topic.0.lock().outage_max = Some(Duration::from_hours(hours));
         let warnings = finish(folder.path(), totals(sales(&topic))).await.warnings;
         assert_eq!(warnings.iter().any(|it| it.contains("tombstones")), is_warned);
     }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::memory::{MemoryTable, Topic};
-use crate::support::{NAME, Sale, finish, journal, run, sales, start, status_when};
+use crate::support::{NAME, Sale, advance, finish, journal, run, sales, start, status_when};
 
 const SPAN: Millis = 10;
 const GAP: Millis = 7;
@@ -245,6 +245,24 @@ async fn a_window_that_has_expired_with_its_key_is_not_sent_again_with_a_part_of
     let counts = sales(&topic).by::<Forgetful<20>>(|it| it.1.clone());
     assert_eq!(run(counts.write(out.sink())).await.unwrap().left_out, 1);
     assert_eq!(out.rows::<(Millis, u64, u32)>(), [(0, 1, 0), (30, 1, 0)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_longer_keep_does_not_bring_a_part_of_an_expired_window_back() {
+    let (topic, out, folder) =
+        (Topic::new(1), MemoryTable::new("out"), tempfile::tempdir().unwrap());
+    topic.push(0, [(1, "a", 0), (45, "b", 0)]);
+    advance(
+        folder.path(),
+        sales(&topic).by::<Forgetful<20>>(|it| it.1.clone()).write(out.sink()),
+        2,
+    )
+    .await;
+    topic.push(0, [(2, "a", 0)]);
+    topic.close();
+    let counts = sales(&topic).by::<Forgetful<1_000>>(|it| it.1.clone());
+    assert_eq!(finish(folder.path(), counts.write(out.sink())).await.left_out, 1);
+    assert_eq!(out.rows::<(Millis, u64, u32)>(), [(0, 1, 0), (40, 1, 0)]);
 }
 
 /// The fixture has a closed window of a forgotten key, and a late event for it that waits.

@@ -60,6 +60,12 @@ impl Input for JetStreamInput {
         }
     }
 
+    fn complete_from(&self, time: i64) -> Outcome<'_, i64> {
+        Box::pin(async move {
+            Ok(sequences::deleted_until(&self.0).await?.map_or(time, |it| it.max(time)))
+        })
+    }
+
     fn offset_after(&self, position: &Position) -> Option<u64> {
         Place::parse(position).ok().map(|place| place.next)
     }

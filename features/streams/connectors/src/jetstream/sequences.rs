@@ -34,6 +34,14 @@ pub(super) async fn at(settings: &Settings, time: i64) -> Result<Position, Fault
     Ok(Place { next, backlog_end: state.last_sequence + 1 }.to_string())
 }
 
+/// Returns the time of the oldest message, or without any that of the last one, if earlier ones were deleted.
+pub(super) async fn deleted_until(settings: &Settings) -> Result<Option<i64>, Fault> {
+    let stream = settings.connect().await?;
+    let state = &stream.cached_info().state;
+    let time = if state.messages > 0 { state.first_timestamp } else { state.last_timestamp };
+    Ok((state.first_sequence > 1).then(|| (time.unix_timestamp_nanos() / 1_000_000) as i64))
+}
+
 /// Returns the number of messages of the subject from a sequence number on.
 pub(super) async fn lag(settings: &Settings, next: Option<u64>) -> Result<u64, Fault> {
     let stream = settings.connect().await?;

@@ -80,6 +80,27 @@ pub(super) fn positions(topic: &Topic, start: &Start) -> Result<Vec<(u32, Positi
     }
 }
 
+/// Implements [`Input::complete_from`](crate::Input::complete_from). The client gives no timestamp with an offset,
+/// so this searches for the last time that leads to the first record of a partition which has lost earlier ones.
+pub(super) fn complete_from(topic: &Topic, time: i64) -> Result<i64, Fault> {
+    let inquiry = Inquiry::open(topic, &[COMMITTED])?;
+    let mut firsts = inquiry.list(Offset::Beginning)?;
+    firsts.retain(|_, first| *first > 0);
+    let leads_to_a_first = |time: i64| {
+        let found = inquiry.list(Offset::Offset(time.max(0)))?;
+        Ok::<_, Fault>(firsts.iter().any(|(number, first)| found.get(number) == Some(first)))
+    };
+    if !leads_to_a_first(time)? {
+        return Ok(time);
+    }
+    let (mut earliest, mut beyond) = (time.max(0), now() + 1);
+    while earliest + 1 < beyond {
+        let middle = earliest.midpoint(beyond);
+        *(if leads_to_a_first(middle)? { &mut earliest } else { &mut beyond }) = middle;
+    }
+    Ok(earliest)
+}
+
 /// Implements [`Input::identify`](crate::Input::identify) with the present time and its offsets, because the
 /// client has no id of a topic. Retention and compaction only move the offsets of a time up, so if they have all
 /// moved down, this is another topic.
@@ -96,7 +117,7 @@ pub(super) fn identify(topic: &Topic, earlier: Option<String>) -> Result<Option<
             return Err(replaced(CREATED_ANEW));
         }
     }
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+    let now = now();
     Ok(inquiry.at(now).ok().and_then(|it| serde_json::to_string(&(now, it)).ok()).or(earlier))
 }
 
@@ -164,6 +185,10 @@ fn positions_of_group(topic: &Topic, group: &str) -> Result<Vec<(u32, Position)>
     }
     let position = |(partition, next)| (partition, Place::at(next).to_string());
     Ok(offsets.into_iter().map(position).collect())
+}
+
+fn now() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
 }
 
 fn offsets_in(answers: &TopicPartitionList) -> KafkaResult<Offsets> {

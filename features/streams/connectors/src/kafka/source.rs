@@ -130,6 +130,14 @@ impl Input for KafkaInput {
         self.ask(move |topic| offsets::positions(topic, &start))
     }
 
+    fn complete_from(&self, time: i64) -> Outcome<'_, i64> {
+        // Compaction deletes only the rows that later ones replace.
+        if self.content == Content::Table {
+            return Box::pin(async move { Ok(time) });
+        }
+        self.ask(move |topic| offsets::complete_from(topic, time))
+    }
+
     fn offset_after(&self, position: &Position) -> Option<u64> {
         Place::parse(position).ok().map(|place| place.next)
     }

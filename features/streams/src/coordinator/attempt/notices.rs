@@ -79,6 +79,7 @@ impl Attempt<'_> {
             Notice::Remark(_, Remark::Warns(text)) => {
                 self.store.warnings.add(&self.sites.post.plan.stream, text)
             }
+            Notice::Exhausted(halt) => (self.is_closing, self.last_halt) = (true, Some(halt)),
             Notice::Halt(halt) => {
                 return Err(halt.located(|event, reason| self.sites.post.locate(event, reason)));
             }

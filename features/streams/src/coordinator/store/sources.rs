@@ -3,8 +3,8 @@
 //! Positions, rounds and the keys of effects name a source by its *slot*.
 //!
 //! - **SS-1** A source keeps its slot wherever it stands in the definition.
-//! - **SS-2** A slot that has had records is never used again. A source that is reset gets a new one, so its
-//!   old positions no longer count, and its effects have new keys.
+//! - **SS-2** A slot is never used again. A source that is reset gets a new one, so its old positions no longer
+//!   count, and its effects have new keys.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -25,10 +25,10 @@ pub(in crate::coordinator) type Starts = BTreeMap<String, Vec<(u32, Position)>>;
 impl Store {
     /// Returns the slot of each source of a definition (SS-1).
     pub(in crate::coordinator) fn slots(&self, graph: &Graph) -> Vec<u16> {
-        let (read, mut slots) = (read_sources(&self.history), Vec::new());
-        let mut unused = read.len() as u16..;
+        let (names, mut slots) = (&self.history.sources, Vec::new());
+        let mut unused = names.len() as u16..;
         for name in graph.source_names() {
-            let mut known = (0..).zip(read).filter(|(slot, _)| !slots.contains(slot));
+            let mut known = (0..).zip(names).filter(|(slot, _)| !slots.contains(slot));
             let slot = known.find(|(_, other)| **other == name).map(|(slot, _)| slot);
             slots.extend(slot.or_else(|| unused.next()));
         }
@@ -98,9 +98,14 @@ impl Store {
     /// Gives the sources of a definition their slots, and asks each what only its server knows.
     pub(super) async fn meet_sources(&mut self, stream: &str, graph: &Graph) -> Result<(), Halt> {
         let (slots, history) = (self.slots(graph), &mut self.history);
-        history.sources.truncate(history.sources_read);
+        // One that has had no records leaves without an operator.
+        for (slot, name) in (0..).zip(&mut history.sources).skip(history.sources_read) {
+            if !slots.contains(&slot) {
+                name.clear();
+            }
+        }
         for (slot, name) in slots.iter().zip(graph.source_names()) {
-            history.sources.extend((usize::from(*slot) >= history.sources_read).then_some(name));
+            history.sources.extend((usize::from(*slot) == history.sources.len()).then_some(name));
             history.parked.entry(*slot).and_modify(|parked| parked.is_absent = false);
         }
         for (slot, input) in slots.into_iter().zip(graph.sources.iter().map(|it| &it.input)) {
@@ -161,7 +166,7 @@ impl Store {
         name: &str,
         positions: Vec<(u32, Position)>,
     ) -> Result<(), Halt> {
-        for slot in 0..read_sources(&self.history).len() {
+        for slot in 0..self.history.sources.len() {
             if self.history.sources[slot] == name {
                 self.leave_slot(slot as u16).await?;
                 self.history.sources[slot].clear();
@@ -173,8 +178,8 @@ impl Store {
         self.save().await
     }
 
-    /// Removes a slot from the recorded rounds, counts its records that wait in the checkpoint as left out, and
-    /// returns its positions there.
+    /// Removes a slot from the recorded rounds, counts its records in those and the ones that wait in the
+    /// checkpoint as left out, and returns its positions there.
     async fn leave_slot(&mut self, slot: u16) -> Result<Vec<(u16, Position)>, Halt> {
         let (mut positions, mut waiting) = (Vec::new(), 0);
         for section in self.latest_sections().await? {
@@ -187,10 +192,11 @@ impl Store {
                 _ => {}
             }
         }
-        self.history.checkpoint.totals.left_out += waiting as u64;
         for round in &mut self.history.rounds {
-            round.chunks.retain(|chunk| chunk.partition.source != slot);
+            let chunks = round.chunks.extract_if(.., |chunk| chunk.partition.source == slot);
+            waiting += chunks.map(|chunk| chunk.records as usize).sum::<usize>();
         }
+        self.history.checkpoint.totals.left_out += waiting as u64;
         Ok(positions)
     }
 

@@ -4,7 +4,7 @@ use super::Store;
 use crate::error::{Halt, Repair};
 use crate::format::{Computed, Gap};
 use crate::graph::Graph;
-use crate::time::NEVER;
+use crate::time::{Millis, NEVER};
 
 impl Store {
     /// Returns what the state of each stage lacks. What a declared stage withholds, those after it lack too.
@@ -64,6 +64,13 @@ impl Store {
             if let Some(declaration) = stage.declaration() {
                 let declaration = declaration.text.clone();
                 history.declared.insert(kind, Computed { declaration, lateness, route });
+                continue;
+            }
+            let present = [lateness, stage.keep().unwrap_or(Millis::MAX)];
+            let former = history.retentions.insert(kind, present).unwrap_or(present);
+            for (former, _) in former.into_iter().zip(present).filter(|(old, new)| old < new) {
+                gap.final_until =
+                    gap.final_until.max(watermark.map(|it| it.saturating_sub(former)));
             }
         }
         history.kinds = graph.kinds();

@@ -65,7 +65,9 @@ impl Term {
             }
             Question::Rewind { time, output, reply } => {
                 match starts_at(&self.shared.graph, time).await {
-                    Ok(starts) => self.order = Some(Order::Rewind { starts, time, output, reply }),
+                    Ok((starts, time)) => {
+                        self.order = Some(Order::Rewind { starts, time, output, reply })
+                    }
                     Err(why) => reply.send(refused(why)),
                 }
             }
@@ -194,12 +196,16 @@ fn missed_until(graph: &Graph, time: Millis) -> Option<Millis> {
     (time > graph.output_from).then(|| time - 1)
 }
 
-/// Returns the positions from which a rewound stream reads. History before `then` is read whole.
-async fn starts_at(graph: &Graph, time: Millis) -> Result<Starts, String> {
-    let mut starts = Starts::new();
+/// Returns the positions from which a rewound stream reads, and the time from which it then gets all records.
+/// History before `then` is read whole.
+async fn starts_at(graph: &Graph, time: Millis) -> Result<(Starts, Millis), String> {
+    let (mut starts, mut complete_from) = (Starts::new(), time);
     for source in graph.sources.iter().filter(|source| source.timing.span.end == Millis::MAX) {
-        let (name, positions) = (source.input.name(), source.input.positions_at(time).await);
-        starts.insert(name.clone(), positions.map_err(|fault| format!("{name}: {fault}"))?);
+        let name = source.input.name();
+        let named = |fault| format!("{name}: {fault}");
+        let positions = source.input.positions_at(time).await.map_err(named)?;
+        complete_from = complete_from.max(source.input.complete_from(time).await.map_err(named)?);
+        starts.insert(name, positions);
     }
-    Ok(starts)
+    Ok((starts, complete_from))
 }

@@ -82,6 +82,7 @@ impl<A: StreamActor> KeyedActors<A> {
             keep: A::KEEP,
             sends_once: scope.sends_once[self.name.number],
             missed_until: scope.gaps[self.name.number].missed_until,
+            freed_until: scope.gaps[self.name.number].final_until,
             ..Setting::default()
         };
         let _setting = setting.enter();
