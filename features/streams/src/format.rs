@@ -63,9 +63,13 @@ pub(crate) struct History {
     pub(crate) starts: BTreeMap<String, Vec<(u32, Position)>>,
     #[serde(default)]
     pub(crate) rewound: Option<Rewound>,
-    /// The first offset of each partition that the stream had not read before its rewinds.
+    /// The first offset of each partition that the stream had not read before its rewinds. Of other partitions it
+    /// had read nothing. Earlier versions have not noted this.
     #[serde(default)]
-    pub(crate) unread_from: Vec<(PartitionId, u64)>,
+    pub(crate) unread_from: Option<Vec<(PartitionId, u64)>>,
+    /// The watermark at which the input has last seemed to end, so that all timers were fired.
+    #[serde(default)]
+    pub(crate) ended_early_at: Option<Millis>,
     /// Since its last rewind, the stream lacks events up to this time.
     #[serde(default)]
     pub(crate) missed_until: Option<Millis>,
@@ -236,6 +240,15 @@ pub(crate) struct Progress {
     pub(crate) position: Option<Position>,
     /// The newest time of its events, none of which counts as later than the clock was.
     pub(crate) reached: Millis,
+}
+
+impl Gap {
+    /// Returns the time by which the windows of a declared stage end that are final at `now`. What a quiet rewind
+    /// has computed again need not be what the sinks have, so it is not retracted either.
+    pub(crate) fn horizon(&self, now: Millis, lateness: Millis, quiet_until: Millis) -> Millis {
+        let unsent_until = if now > quiet_until { quiet_until } else { NEVER };
+        now.saturating_sub(lateness).max(self.final_until.unwrap_or(NEVER)).max(unsent_until)
+    }
 }
 
 impl Repairs {

@@ -105,7 +105,10 @@ impl Store {
             Repair::SkipEvent(event) => history.skipped.push(event.clone()),
             Repair::SkipBadRecords(round) => history.tolerated_until = *round,
             Repair::ContinueAfter(round) => history.last_round = history.last_round.max(*round),
-            Repair::Reopen => history.checkpoint.tick.ends_early = false,
+            Repair::Reopen => {
+                history.ended_early_at = Some(history.checkpoint.tick.watermark);
+                history.checkpoint.tick.ends_early = false;
+            }
             Repair::ForgetRounds => history.rounds.clear(),
             Repair::ForgetKind(kind) => {
                 history.kinds.retain(|other| other != kind);
@@ -141,6 +144,7 @@ impl Store {
         };
         self.history.rounds.clear();
         self.history.kinds.clear();
+        self.history.ended_early_at = None;
         self.history.identities.clear();
         self.history.parked.retain(|_, parked| parked.is_absent);
         (self.history.starts, self.history.missed_until) = (starts, missed_until);

@@ -25,7 +25,7 @@ use crate::steps::plain::each;
 use crate::steps::scope::text_if_unrecorded;
 use crate::steps::table::{Occasion, StateTable};
 use crate::steps::{Doubt, Form, Holdings, Scope, Stage};
-use crate::time::{Millis, NEVER};
+use crate::time::Millis;
 use crate::windows::Origin;
 
 pub(crate) struct Join<L, R, U> {
@@ -132,8 +132,7 @@ impl<L: Wire, R: Wire, U: Wire> Joining<L, R, U> {
         let (text, Event { stamp, value }) = (text_if_unrecorded(&event), event);
         let (Self { pairs, table, lateness }, origin) = (self, stamp.origin());
         let (now, time, number) = (stamp.time, stamp.own_time(), pairs.name.number);
-        let horizon =
-            now.saturating_sub(*lateness).max(scope.gaps[number].final_until.unwrap_or(NEVER));
+        let horizon = scope.gaps[number].horizon(now, *lateness, scope.quiet_until);
         let revision = origin.filter(|origin| origin.revision > 0);
         // Some partners of an earlier event may have been dropped.
         if time < horizon || (revision.is_some() && scope.sends_once[number]) {

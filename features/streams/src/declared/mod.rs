@@ -9,7 +9,7 @@
 //!   result once, and leaves late events out.
 //! - **DS-3** A window is not sent if its stage may have missed a part of it.
 //! - **DS-4** A result is not retracted once a deploy has changed the steps after its stage, or has begun an
-//!   earlier stage anew.
+//!   earlier stage anew, nor after a quiet rewind.
 
 pub(crate) mod aggregation;
 mod group;

@@ -62,6 +62,7 @@ pub(crate) fn stage<A: Aggregation>(
                 table,
                 lateness,
                 gap: Gap::default(),
+                quiet_until: NEVER,
                 overdue: BTreeMap::new(),
                 moment: NEVER,
             })
@@ -77,6 +78,7 @@ struct Windowing<A: Aggregation> {
     /// It is 0 if the stage sends each window once.
     lateness: Millis,
     gap: Gap,
+    quiet_until: Millis,
     /// The overdue timers by key and time, each with the event that has set it last. All are of one `moment`.
     overdue: BTreeMap<(String, Millis), Stamp>,
     moment: Millis,
@@ -184,7 +186,7 @@ impl<A: Aggregation> Windowing<A> {
 
     /// Returns the time by which windows end that are final at `now`.
     fn horizon(&self, now: Millis) -> Millis {
-        now.saturating_sub(self.lateness).max(self.gap.final_until.unwrap_or(NEVER))
+        self.gap.horizon(now, self.lateness, self.quiet_until)
     }
 
     fn set_timer(&mut self, key: &str, end: Millis, cause: &Stamp) {
@@ -434,7 +436,7 @@ impl<A: Aggregation> Stage for Windowing<A> {
     }
 
     fn open<'a>(&'a mut self, scope: &'a mut Scope) -> Work<'a, ()> {
-        self.gap = scope.gaps[self.sender.name.number];
+        (self.gap, self.quiet_until) = (scope.gaps[self.sender.name.number], scope.quiet_until);
         Box::pin(ready(Ok(())))
     }
 

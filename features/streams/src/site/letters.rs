@@ -30,7 +30,7 @@ pub(crate) struct Plan {
     pub(crate) former_until: u64,
     pub(crate) rewound: Option<Rewound>,
     /// The offsets from which records have output even after a quiet rewind.
-    pub(crate) unread_from: Vec<(PartitionId, u64)>,
+    pub(crate) unread_from: Option<Vec<(PartitionId, u64)>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -252,9 +252,12 @@ impl StreamReader {
         let (timing, reached) = (&post.graph.sources[self.source].timing, &mut progress.reached);
         let mut lateness =
             Lateness { timing, watermark: self.watermark, reached, clock: chunk.clock };
-        let quiet_until = scope.quiet_until;
-        let unread = post.plan.unread_from.iter().find(|(id, _)| *id == chunk.partition);
-        let (unread_from, mut diverted) = (unread.map_or(u64::MAX, |it| it.1), Vec::new());
+        let (quiet_until, mut diverted) = (scope.quiet_until, Vec::new());
+        // History before `then` is never new.
+        let unread = post.plan.unread_from.as_ref().filter(|_| timing.span.end == Millis::MAX);
+        let unread_from = unread.map_or(u64::MAX, |all| {
+            all.iter().find(|(id, _)| *id == chunk.partition).map_or(0, |(_, offset)| *offset)
+        });
         run.review(|stamp, record| {
             let (time, mut missed_by) = (stamp.time, lateness.missed_by(stamp.time));
             // A quiet rewind must not hide what follows from a new record, which would have been late without it.

@@ -77,7 +77,7 @@ impl Doubt {
                 "has a `Session` of results that a revision has moved, and which may therefore be too long: declare both windows with `group_by` and `sessions`, whose sessions split again"
             }
             Self::BeyondLateness => {
-                "has left events out that came after the lateness had passed, or whose windows had ended before a deploy changed the steps around them: raise `lateness` or `disorder`"
+                "has left events out that came after the lateness had passed, or whose windows had ended before a quiet rewind or a deploy that changed the steps around them: raise `lateness` or `disorder`"
             }
             Self::LongPartialSession => {
                 "has withheld a session that began before it did and lasted long, so the window of a later stage in which that ends lacks it: to get it, rewind the stream to before its start"

@@ -176,22 +176,36 @@ async fn a_withheld_session_that_outlasts_the_withheld_windows_after_it_is_warne
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quiet_rewind_hides_nothing_that_follows_from_a_new_record() {
-    let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
-    let stream = || counts(sales(&topic), 10).map(|it| it.2).changes().write(out.sink());
-    topic.push(0, of_a([1]));
-    topic.push(0, of_a([25]));
-    let node = start(folder.path(), stream().checkpoint_interval(Duration::ZERO)).await;
-    out.at_least::<Change<u64>>(1).await;
-    node.stop().await;
+async fn after_a_quiet_rewind_each_new_late_record_has_output_or_is_counted() {
+    let (topic, other) = (Topic::new(1), Topic::new(1));
+    let (out, folder) = (MemoryTable::new("out"), tempdir().unwrap());
+    other.0.lock().name = "other";
+    let both = || sales(&topic).merge(sales(&other).idle_after(Duration::from_millis(1)));
+    let stream = || counts(both(), 10).map(|it| it.2).changes().write(out.sink());
+    topic.push(0, of_a([1, 25]));
+    advance(folder.path(), stream(), 2).await;
     let node = start(folder.path(), stream()).await;
     node.stream(NAME).rewind(0, Rewind::Quiet).await.unwrap();
-    topic.push(0, of_a([2]));
+    topic.push(0, of_a([2, 21]));
+    other.push(0, of_a([3, 22]));
     topic.close();
-    node.stream(NAME).finished().await.unwrap();
-    let changes: Vec<_> =
-        out.rows::<Change<u64>>().iter().map(|it| (it.retracted, it.value)).collect();
-    assert_eq!(changes, [(false, 1), (true, 1), (false, 2), (false, 1)]);
+    other.close();
+    assert_eq!(node.stream(NAME).finished().await.unwrap().left_out, 2);
+    let counts: Vec<_> = out.rows::<Change<u64>>().iter().map(|it| it.value).collect();
+    assert_eq!(counts, [1, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stage_that_is_added_after_an_early_end_withholds_what_that_has_sent() {
+    let (topic, out, folder) = (Topic::of(of_a([1])), MemoryTable::new("out"), tempdir().unwrap());
+    finish(folder.path(), counts(sales(&topic), 10).changes()).await;
+    topic.push(0, [(2, "b", 1), (11, "b", 1)]);
+    let best = counts(sales(&topic), 10).group_by("top", |_| ()).top(1, |it| it.2);
+    let node = start(folder.path(), best.map(|it| it.value).write(out.sink())).await;
+    assert_reason(&node, Stuck, &["has grown after its end"]).await;
+    node.stream(NAME).accept().await.unwrap();
+    assert_eq!(node.stream(NAME).finished().await.unwrap().left_out, 1);
+    assert_eq!(starts_and_counts(&out), [(10, 1)]);
 }
 
 /// The fixture has the state of each kind of declared stage, with results that are later retracted.

@@ -160,6 +160,12 @@ impl Writer for PostgresWriter {
             }
             self.round = round.try_into()?;
             self.warn_of_base64(items);
+            if items.iter().any(|item| self.table.may_lack_window(item)) {
+                self.warnings.push(format!(
+                    "a late event has revised a window in {}, whose key has no `window_start`: unless another column of the key tells the windows apart, it has replaced the row of a later window",
+                    self.sink
+                ));
+            }
             Ok(())
         })
     }

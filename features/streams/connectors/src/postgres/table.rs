@@ -148,6 +148,15 @@ impl PostgresTable {
         Ok(())
     }
 
+    /// Whether an item retracts a row whose window is in a column outside the key. The windows before a restart
+    /// are not known, so this is all that tells of a row that an older window replaces.
+    pub(super) fn may_lack_window(&self, item: &Item) -> bool {
+        let is_window = |name: &str| matches!(name, "window_start" | "window_end");
+        item.standing == Standing::Retraction
+            && !self.key().any(|column| is_window(&column.name))
+            && self.columns.iter().any(|column| is_window(&column.name))
+    }
+
     pub(super) fn holds_bytes(&self) -> bool {
         self.columns.iter().any(|column| column.holds_bytes)
     }

@@ -82,16 +82,14 @@ impl Store {
 
     /// Notes before a rewind how far the partitions have been read, unless they had come further before.
     pub(in crate::coordinator) async fn note_unread(&mut self, graph: &Graph) -> Result<(), Halt> {
-        let mut unread = BTreeMap::from_iter(self.history.unread_from.iter().copied());
+        let mut unread = BTreeMap::from_iter(self.history.unread_from.iter().flatten().copied());
         let inputs: HashMap<_, _> = self.slots(graph).into_iter().zip(&graph.sources).collect();
         for (id, position) in self.positions(graph).await? {
-            if let Some(offset) =
-                inputs.get(&id.source).and_then(|it| it.input.offset_after(&position))
-            {
-                unread.entry(id).and_modify(|it| *it = offset.max(*it)).or_insert(offset);
-            }
+            let offset = inputs.get(&id.source).and_then(|it| it.input.offset_after(&position));
+            let first = unread.entry(id).or_default();
+            *first = offset.unwrap_or(u64::MAX).max(*first);
         }
-        self.history.unread_from = unread.into_iter().collect();
+        self.history.unread_from = Some(unread.into_iter().collect());
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use super::Store;
 use crate::error::{Halt, Repair};
-use crate::format::{Computed, Gap};
+use crate::format::{Computed, Gap, Tick};
 use crate::graph::Graph;
 use crate::time::{Millis, NEVER};
 
@@ -45,17 +45,24 @@ impl Store {
     /// that could no longer be revised correctly become final (DS-4).
     pub(super) fn meet_stages(&mut self, graph: &Graph) {
         let history = &mut self.history;
-        let watermark = Some(history.checkpoint.tick.watermark).filter(|time| *time > NEVER);
+        let Tick { watermark, ends_early, .. } = history.checkpoint.tick;
+        // An early end has sent windows beyond the watermark, further with each stage.
+        let mut sent_early = ends_early.then_some(watermark).or(history.ended_early_at);
+        let watermark = Some(watermark).filter(|time| *time > NEVER);
         let (former, mut follows_new_stage) = (std::mem::take(&mut history.declared), false);
         for (number, stage) in graph.stages.iter().enumerate() {
             let (kind, lateness) = (stage.kind().to_owned(), graph.lateness_of(number));
             let (gap, route) = (history.gaps.entry(kind.clone()).or_default(), graph.route(number));
+            let passed_until = watermark.max(sent_early);
+            if let Some(declaration) = stage.declaration() {
+                sent_early = sent_early.map(|time| declaration.missed_after(time));
+            }
             if !history.kinds.contains(&kind) {
-                *gap = Gap { missed_until: watermark, final_until: None };
+                *gap = Gap { missed_until: passed_until, final_until: None };
                 follows_new_stage = true;
             } else if let Some(former) = former.get(&kind) {
                 if follows_new_stage || former.route != route {
-                    gap.final_until = watermark;
+                    gap.final_until = watermark.max(sent_early.map(|time| time + 1));
                 } else if former.lateness < lateness {
                     let dropped_until = watermark.map(|time| time - former.lateness);
                     gap.final_until = gap.final_until.max(dropped_until);

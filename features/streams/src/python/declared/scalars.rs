@@ -39,9 +39,10 @@ pub(super) struct Sum(u64, i128, Option<f64>, Option<Box<(Decimal, IsQuoted)>>);
 
 type IsQuoted = bool;
 
-/// Returns a text that is the same for equal values, however they are spelled. As with the keys of actors, a whole
+/// Returns a text that is the same for equal values of JSON, however they are spelled. As with the keys of actors, a whole
 /// number equals the text of its digits.
 pub(super) fn identity(json: &str) -> String {
+    let json = if json == "-0.0" { "0" } else { json };
     fields::key(json).unwrap_or_else(|_| match serde_json::from_str(json) {
         Ok(Value::Null) => "(null)".to_owned(),
         Ok(mut value) => {
@@ -267,6 +268,7 @@ mod tests {
     fn equal_values_have_one_identity() {
         for (first, second) in [
             ("19.9", "19.90"),
+            ("-0.0", "0.0"),
             ("20.00", r#""20""#),
             (r#"{"a":1,"b":[2.0]}"#, r#"{"b": [2], "a": 1}"#),
         ] {
