@@ -4,11 +4,11 @@
 //! mark, and then sends the new one. A retraction has the value of its result, so `map`, `filter` and the keys
 //! of later stages take it exactly where that has gone.
 //!
-//! - **DS-1** The results that have been sent and not retracted are those of all events that were not left out.
-//! - **DS-2** A stage retracts only if everything after it can take a result back. Otherwise it sends each
+//! - **DQ-1** The results that have been sent and not retracted are those of all events that were not left out.
+//! - **DQ-2** A stage retracts only if everything after it can take a result back. Otherwise it sends each
 //!   result once, and leaves late events out.
-//! - **DS-3** A window is not sent if its stage may have missed a part of it.
-//! - **DS-4** A result is not retracted once a deploy has changed the steps after its stage, or has begun an
+//! - **DQ-3** A window is not sent if its stage may have missed a part of it.
+//! - **DQ-4** A result is not retracted once a deploy has changed the steps after its stage, or has begun an
 //!   earlier stage anew, nor after a quiet rewind.
 
 pub(crate) mod aggregation;
@@ -59,7 +59,7 @@ pub(crate) struct Declared<T> {
 }
 
 impl Declaration {
-    /// Returns up to when results are missing, if events up to a time are (DS-3).
+    /// Returns up to when results are missing, if events up to a time are (DQ-3).
     pub(crate) fn missed_after(&self, missed_until: Millis) -> Millis {
         match self.reach {
             Reach::Window(shape) => shape.last_end(missed_until) - 1,

@@ -1,4 +1,4 @@
-//! Follows through a definition which stages can retract their results (DS-2).
+//! Follows through a definition which stages can retract their results (DQ-2).
 
 use std::collections::BTreeMap;
 

@@ -3,8 +3,8 @@
 //! A window is sent by a timer at its end. A late event retracts the windows that it changes at once, and sets
 //! *overdue* timers for them, which wait for the other events of that moment.
 //!
-//! - **DW-1** A window does not change while its result stands, so its retraction can be computed again.
-//! - **DW-2** A window is *final* once the lateness has passed since its end. It then takes no events, and is
+//! - **WG-1** A window does not change while its result stands, so its retraction can be computed again.
+//! - **WG-2** A window is *final* once the lateness has passed since its end. It then takes no events, and is
 //!   neither retracted nor sent again.
 
 use std::collections::BTreeMap;
@@ -98,7 +98,7 @@ struct Change<'a, A: Aggregation> {
     group: &'a mut GroupOf<A>,
     key: &'a str,
     cause: &'a Stamp,
-    /// Windows that end by this time are final (DW-2).
+    /// Windows that end by this time are final (WG-2).
     horizon: Millis,
     /// Whether a result that stands may be retracted.
     may_retract: bool,
@@ -388,7 +388,7 @@ impl<A: Aggregation> Change<'_, A> {
         }
     }
 
-    /// Retracts the windows that a change at a time touches (DW-1), and returns those that are not final. It
+    /// Retracts the windows that a change at a time touches (WG-1), and returns those that are not final. It
     /// returns `None` if the change must not be made.
     fn reopen(&mut self, time: Millis) -> Option<Vec<Range<Millis>>> {
         let shape = self.sender.shape;

@@ -28,7 +28,7 @@ fn starts_and_counts(out: &MemoryTable) -> Vec<(Millis, u64)> {
     out.rows::<Counted>().into_iter().map(|(_, start, count)| (start, count)).collect()
 }
 
-/// DS-2.
+/// DQ-2.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sink_that_only_appends_gets_each_window_once() {
     let (topic, out) = (Topic::of(of_a([1, 12, 3, 11, 25])), MemoryTable::new("out"));
@@ -77,7 +77,7 @@ async fn what_could_not_work_is_refused() {
     }
 }
 
-/// DS-3.
+/// DQ-3.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_window_begins_anew_only_on_request_and_withholds_its_first() {
     let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
@@ -129,7 +129,7 @@ async fn a_rewind_withholds_the_windows_that_begin_before_it_in_all_stages() {
     status_when(&node, |status| status.left_out == 2).await;
 }
 
-/// DS-4.
+/// DQ-4.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deploy_that_changes_the_way_of_results_makes_them_final() {
     let total = |counts: Stream<Counted>| {

@@ -65,6 +65,7 @@ impl StreamActor for Sums {
     }
 }
 
+/// DQ-1, WG-1 and WG-2.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_final_table_of_any_definition_is_that_of_a_plain_computation() {
     let (seeds, mut compared) = (seeds(), 0);

@@ -92,7 +92,7 @@ fn of_a(
     sales.into_iter().map(|(time, amount)| (time, "a", amount))
 }
 
-/// AT-5.
+/// AT-5, UN-1 and UN-2.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_call_changes_nothing_whether_a_checkpoint_has_the_key_or_not() {
     let events = [(1, BAD), (2, 1), (3, BAD), (15, BAD), (21, POISON), (31, 1), (32, BAD), (33, 1)];

@@ -14,7 +14,7 @@ async fn total(node: &mobula_node::Node) -> i64 {
     node.stream(NAME).read::<Total>("a").await.unwrap().unwrap().state.sum
 }
 
-/// SS-1.
+/// SY-1.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_continues_where_it_was_in_any_place_and_after_a_rollback() {
     let (views, likes, folder) =
@@ -42,7 +42,7 @@ async fn a_source_continues_where_it_was_in_any_place_and_after_a_rollback() {
     .await;
 }
 
-/// SS-2.
+/// SY-2.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reset_moves_only_its_source() {
     let (views, likes) = (Topic::of([(1, "a", 1)]), Topic::of([(2, "a", 10), (3, "a", 100)]));
@@ -59,7 +59,7 @@ async fn a_reset_moves_only_its_source() {
     assert!(refusal.contains("\"topic\", \"likes\""), "{refusal}");
 }
 
-/// SS-2.
+/// SY-2.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_without_records_passes_its_position_to_no_other() {
     let (views, likes) = (Topic::of([(1, "a", 1)]), Topic::of([(2, "a", 10)]));

@@ -2,8 +2,8 @@
 //!
 //! Positions, rounds and the keys of effects name a source by its *slot*.
 //!
-//! - **SS-1** A source keeps its slot wherever it stands in the definition.
-//! - **SS-2** A slot is never used again. A source that is reset gets a new one, so its old positions no longer
+//! - **SY-1** A source keeps its slot wherever it stands in the definition.
+//! - **SY-2** A slot is never used again. A source that is reset gets a new one, so its old positions no longer
 //!   count, and its effects have new keys.
 
 use std::collections::{BTreeMap, HashMap};
@@ -23,7 +23,7 @@ use crate::time::age;
 pub(in crate::coordinator) type Starts = BTreeMap<String, Vec<(u32, Position)>>;
 
 impl Store {
-    /// Returns the slot of each source of a definition (SS-1).
+    /// Returns the slot of each source of a definition (SY-1).
     pub(in crate::coordinator) fn slots(&self, graph: &Graph) -> Vec<u16> {
         let (names, mut slots) = (&self.history.sources, Vec::new());
         let mut unused = names.len() as u16..;
@@ -158,7 +158,7 @@ impl Store {
         Ok(())
     }
 
-    /// Lets a source continue after other positions, or without any from its start (SS-2). The state stays.
+    /// Lets a source continue after other positions, or without any from its start (SY-2). The state stays.
     pub(in crate::coordinator) async fn reset_source(
         &mut self,
         name: &str,

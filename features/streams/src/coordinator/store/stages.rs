@@ -42,7 +42,7 @@ impl Store {
     }
 
     /// Notes the stages of a definition. One that a deploy has added begins at the checkpoint, and the results
-    /// that could no longer be revised correctly become final (DS-4).
+    /// that could no longer be revised correctly become final (DQ-4).
     pub(super) fn meet_stages(&mut self, graph: &Graph) {
         let history = &mut self.history;
         let Tick { watermark, ends_early, .. } = history.checkpoint.tick;
