@@ -57,6 +57,16 @@ pub trait Writer: Send {
     /// either all of this or nothing. There is at least one item.
     fn write<'a>(&'a mut self, round: u64, items: &'a [Item]) -> Outcome<'a, ()>;
 
+    /// Does the same, and is told the standing of each item.
+    fn write_changes<'a>(
+        &'a mut self,
+        round: u64,
+        items: &'a [Item],
+        _standings: &'a [Standing],
+    ) -> Outcome<'a, ()> {
+        self.write(round, items)
+    }
+
     /// Makes all that was written durable and visible, because `round` is a checkpoint. Possibly nothing
     /// was written. A stream that repeats rounds has its checkpoints at the same ones.
     fn publish(&mut self, _round: u64) -> Outcome<'_, ()> {
@@ -85,8 +95,6 @@ pub struct Item {
     pub key: Option<Bytes>,
     /// The content, which is JSON unless the sink has another encoding.
     pub value: Bytes,
-    /// Whether it can be taken back, or does that.
-    pub standing: Standing,
 }
 
 /// What an item has to do with retractions. Only a sink that [replaces items](Output::replaces_items) gets others

@@ -32,6 +32,7 @@ pub(super) struct StreamWriter {
 struct Load {
     /// A connector gets these items.
     items: Vec<Item>,
+    standings: Vec<Standing>,
     stamps: Vec<Stamp>,
     /// Each round, with the index of its first item.
     rounds: Vec<(Tick, usize)>,
@@ -134,7 +135,9 @@ impl StreamWriter {
         let first_new = load.rounds.iter().find(|(tick, _)| Some(tick.number) > delivered);
         if let Some(((_, start), (last, _))) = first_new.zip(load.rounds.last()) {
             if *start < load.items.len()
-                && let Err(fault) = connection.write(last.number, &load.items[*start..]).await
+                && let Err(fault) = connection
+                    .write_changes(last.number, &load.items[*start..], &load.standings[*start..])
+                    .await
             {
                 load.refused =
                     connection.refused_item().and_then(|it| load.stamps.get(start + it).cloned());
@@ -180,7 +183,8 @@ impl Load {
                         Some(origin) if origin.is_declared() => Standing::Provisional,
                         _ => Standing::Final,
                     };
-                    self.items.push(Item { time: stamp.own_time(), key, value, standing });
+                    self.items.push(Item { time: stamp.own_time(), key, value });
+                    self.standings.push(standing);
                     self.stamps.push(stamp);
                 }
             }

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mobula_connectors::{Input, Item, KafkaOutput, Output, RECORD_BYTES_MAX, Standing, Writer};
+use mobula_connectors::{Input, Item, KafkaOutput, Output, RECORD_BYTES_MAX, Writer};
 use mobula_node::testing::eventually;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
@@ -11,7 +11,7 @@ use crate::kafka::Topic;
 use crate::{read, texts};
 
 fn item(value: impl Into<Bytes>) -> Item {
-    Item { time: 1_000, key: None, value: value.into(), standing: Standing::Final }
+    Item { time: 1_000, key: None, value: value.into() }
 }
 
 /// Returns a sink whose transactions take no further items after 250 ms.

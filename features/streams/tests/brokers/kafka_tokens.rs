@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::UNIX_EPOCH;
 
 use mobula_actors::Fault;
-use mobula_connectors::{Input, Item, KafkaInput, KafkaTokens, Output, Standing};
+use mobula_connectors::{Input, Item, KafkaInput, KafkaTokens, Output};
 use mobula_node::testing::eventually;
 
 use crate::kafka::Topic;
@@ -41,10 +41,7 @@ async fn readers_and_writers_renew_their_tokens() {
         reader.fetch(0, 1).await.is_ok() && has_renewed("reader") && has_renewed("writer")
     })
     .await;
-    writer
-        .write(1, &[Item { time: 0, key: None, value: "a".into(), standing: Standing::Final }])
-        .await
-        .unwrap();
+    writer.write(1, &[Item { time: 0, key: None, value: "a".into() }]).await.unwrap();
     assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["a"]);
 }
 

@@ -14,9 +14,9 @@ use mobula_actors::Fault;
 
 use self::session::{Session, Verdict};
 pub use self::source::PostgresInput;
-use self::table::{COLUMNS, Key, PostgresTable};
+use self::table::{COLUMNS, Change, Key, PostgresTable};
 use self::values::TextInBytea;
-use crate::{Item, Outcome, Output, Writer, flag, unknown_option};
+use crate::{Item, Outcome, Output, Standing, Writer, flag, unknown_option};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
 /// So many statements are sent without waiting for an answer.
@@ -145,22 +145,35 @@ impl Writer for PostgresWriter {
 
     fn write<'a>(&'a mut self, round: u64, items: &'a [Item]) -> Outcome<'a, ()> {
         Box::pin(async move {
-            self.table.check_windows(items)?;
+            self.write_changes(round, items, &vec![Standing::Final; items.len()]).await
+        })
+    }
+
+    fn write_changes<'a>(
+        &'a mut self,
+        round: u64,
+        items: &'a [Item],
+        standings: &'a [Standing],
+    ) -> Outcome<'a, ()> {
+        Box::pin(async move {
+            let changes: &[Change<'_>] =
+                &Vec::from_iter(items.iter().zip(standings.iter().copied()));
+            self.table.check_windows(changes)?;
             let (from, to) = (self.round.to_string(), round.to_string());
             let session = &self.session;
             session.begin().await?;
             if session.query(ADVANCE, &[&self.stream, &self.sink, &from, &to]).await?.is_empty() {
                 return Err(Fault::new("another writer has taken it over"));
             }
-            if let Err(refusal) = self.insert(items).await? {
-                return Err(self.blame(items, refusal, Checks::AsDeclared).await);
+            if let Err(refusal) = self.insert(changes).await? {
+                return Err(self.blame(changes, refusal, Checks::AsDeclared).await);
             }
             if let Err(refusal) = session.change("COMMIT", &[]).await? {
-                return Err(self.blame(items, refusal, Checks::Immediate).await);
+                return Err(self.blame(changes, refusal, Checks::Immediate).await);
             }
             self.round = round.try_into()?;
             self.warn_of_base64(items);
-            if items.iter().any(|item| self.table.may_lack_window(item)) {
+            if standings.contains(&Standing::Retraction) && self.table.has_window_beside_key() {
                 self.warnings.push(format!(
                     "a late event has revised a window in {}, whose key has no `window_start`: unless another column of the key tells the windows apart, it has replaced the row of a later window",
                     self.sink
@@ -195,7 +208,7 @@ impl PostgresWriter {
         }
     }
 
-    async fn insert(&self, items: &[Item]) -> Result<Verdict, Fault> {
+    async fn insert(&self, items: &[Change<'_>]) -> Result<Verdict, Fault> {
         let statements = match self.table.statements(items) {
             Ok(statements) => statements,
             Err(refusal) => return Ok(Err(refusal)),
@@ -218,7 +231,7 @@ impl PostgresWriter {
     }
 
     /// Notes which item is refused, and returns the reason for that one.
-    async fn blame(&mut self, items: &[Item], refusal: Fault, checks: Checks) -> Fault {
+    async fn blame(&mut self, items: &[Change<'_>], refusal: Fault, checks: Checks) -> Fault {
         // If the search fails, the refusal of the whole load is still true.
         let Ok(Some((index, refusal))) = self.first_refused(items, checks).await else {
             return refusal;
@@ -231,7 +244,7 @@ impl PostgresWriter {
     /// because a later row may collide with one of those.
     async fn first_refused(
         &self,
-        items: &[Item],
+        items: &[Change<'_>],
         checks: Checks,
     ) -> Result<Option<(usize, Fault)>, Fault> {
         let session = &self.session;

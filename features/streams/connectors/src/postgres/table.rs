@@ -34,6 +34,8 @@ pub(super) const COLUMNS: &str =
 /// For how many keys a table remembers the window. A key that lacks the window soon comes again.
 const SAMPLED_KEYS: usize = 4_096;
 
+pub(super) type Change<'a> = (&'a Item, Standing);
+
 /// The columns by which rows are upserted.
 #[derive(Clone)]
 pub(super) enum Key {
@@ -109,10 +111,10 @@ impl PostgresTable {
 
     /// Consecutive items with the same fields share a statement, which leaves the other columns alone. So do
     /// consecutive retractions.
-    pub(super) fn statements(&self, items: &[Item]) -> Result<Vec<Statement>, Fault> {
+    pub(super) fn statements(&self, items: &[Change<'_>]) -> Result<Vec<Statement>, Fault> {
         let (mut statements, mut previous) = (Vec::<Statement>::new(), (false, Fields::new()));
-        for (item, json, fields) in self.rows_of(items)? {
-            let is_retraction = item.standing == Standing::Retraction;
+        for (standing, json, fields) in self.rows_of(items)? {
+            let is_retraction = standing == Standing::Retraction;
             let json = &*self.without_marks(json, &fields);
             let is_alike = is_retraction == previous.0
                 && fields.iter().map(|it| &it.0).eq(previous.1.iter().map(|it| &it.0));
@@ -130,8 +132,8 @@ impl PostgresTable {
     }
 
     /// Refuses results of different windows under one key, since a late event would put the older one there.
-    pub(super) fn check_windows(&mut self, items: &[Item]) -> Result<(), Fault> {
-        for item in items.iter().filter(|item| item.standing != Standing::Final) {
+    pub(super) fn check_windows(&mut self, items: &[Change<'_>]) -> Result<(), Fault> {
+        for &(item, standing) in items.iter().filter(|it| it.1 != Standing::Final) {
             // Such an item is refused when it is written, which also says which one it is.
             let Ok(fields) = self.fields_of(str::from_utf8(&item.value)?) else { continue };
             let key = self.key_in(&fields);
@@ -141,19 +143,18 @@ impl PostgresTable {
                     key.join(", ")
                 )));
             }
-            if item.standing == Standing::Provisional && self.windows.len() < SAMPLED_KEYS {
+            if standing == Standing::Provisional && self.windows.len() < SAMPLED_KEYS {
                 self.windows.insert(key, item.time);
             }
         }
         Ok(())
     }
 
-    /// Whether an item retracts a row whose window is in a column outside the key. The windows before a restart
-    /// are not known, so this is all that tells of a row that an older window replaces.
-    pub(super) fn may_lack_window(&self, item: &Item) -> bool {
+    /// Whether the table says the window of a row in a column outside the key. The windows before a restart are
+    /// not known, so this is all that tells of a row that an older window replaces.
+    pub(super) fn has_window_beside_key(&self) -> bool {
         let is_window = |name: &str| matches!(name, "window_start" | "window_end");
-        item.standing == Standing::Retraction
-            && !self.key().any(|column| is_window(&column.name))
+        !self.key().any(|column| is_window(&column.name))
             && self.columns.iter().any(|column| is_window(&column.name))
     }
 
@@ -181,20 +182,20 @@ impl PostgresTable {
         self.columns.iter().filter(|column| column.is_key)
     }
 
-    /// Returns the items with their fields. A retraction is left out if a later item has its key, so that the row
+    /// Returns the rows with their fields. A retraction is left out if a later item has its key, so that the row
     /// is updated and keeps its other columns.
     fn rows_of<'a>(
         &self,
-        items: &'a [Item],
-    ) -> Result<Vec<(&'a Item, &'a str, Fields<'a>)>, Fault> {
+        items: &[Change<'a>],
+    ) -> Result<Vec<(Standing, &'a str, Fields<'a>)>, Fault> {
         let (mut rows, mut later_keys) = (Vec::new(), HashSet::new());
-        let has_retractions = items.iter().any(|item| item.standing == Standing::Retraction);
-        for item in items.iter().rev() {
+        let has_retractions = items.iter().any(|it| it.1 == Standing::Retraction);
+        for &(item, standing) in items.iter().rev() {
             let json = str::from_utf8(&item.value)?;
             let fields = self.fields_of(json)?;
             let is_last_of_key = has_retractions && later_keys.insert(self.key_in(&fields));
-            if is_last_of_key || item.standing != Standing::Retraction {
-                rows.push((item, json, fields));
+            if is_last_of_key || standing != Standing::Retraction {
+                rows.push((standing, json, fields));
             }
         }
         rows.reverse();

@@ -186,12 +186,12 @@ async fn a_retraction_deletes_its_row_unless_a_later_result_updates_that() {
         };
         let rows: Vec<_> = changes.iter().map(row).collect();
         let mut items = items(&rows.iter().map(String::as_str).collect::<Vec<_>>());
-        for (item, (is_retraction, _, n)) in items.iter_mut().zip(changes) {
-            item.standing =
-                if *is_retraction { Standing::Retraction } else { Standing::Provisional };
-            item.time = (n / 10).into();
-        }
-        database.output(options).open("test").await.unwrap().write(round, &items).await
+        items.iter_mut().zip(changes).for_each(|(item, change)| item.time = (change.2 / 10).into());
+        let standing =
+            |it: &(bool, _, _)| if it.0 { Standing::Retraction } else { Standing::Provisional };
+        let standings: Vec<_> = changes.iter().map(standing).collect();
+        let mut writer = database.output(options).open("test").await.unwrap();
+        writer.write_changes(round, &items, &standings).await
     };
     let by_primary_key = [("primary_key", "true")];
     write(&by_primary_key, 1, &[(false, "a", 1), (false, "b", 1)]).await.unwrap();

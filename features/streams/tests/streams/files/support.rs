@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use mobula_actors::{Fault, Wire};
-use mobula_connectors::{Input, Item, LinesInput, Output, Position, Reader, Rest, Standing};
+use mobula_connectors::{Input, Item, LinesInput, Output, Position, Reader, Rest};
 use mobula_durable::{Durable, DurableBuilder, Journal};
 use mobula_node::Node;
 use mobula_node::testing::{eventually, in_time};
@@ -100,12 +100,7 @@ pub(crate) async fn news(reader: &mut Box<dyn Reader>) -> Result<Taken, Fault> {
 pub(crate) fn items(values: &[&str]) -> Vec<Item> {
     values
         .iter()
-        .map(|it| Item {
-            time: 0,
-            key: None,
-            value: it.as_bytes().to_vec().into(),
-            standing: Standing::Final,
-        })
+        .map(|it| Item { time: 0, key: None, value: it.as_bytes().to_vec().into() })
         .collect()
 }
 
