@@ -85,7 +85,7 @@ pub(crate) struct History {
     /// The sources that a deploy has once removed, by their slots.
     #[serde(default)]
     pub(crate) parked: BTreeMap<u16, Parked>,
-    /// What has told each source from others of its name.
+    /// The identity of each source, which shows when it has been recreated under the same name.
     #[serde(default)]
     pub(crate) identities: BTreeMap<String, String>,
 }

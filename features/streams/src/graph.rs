@@ -63,11 +63,11 @@ pub(crate) struct SourceSpec {
     /// Takes a batch of `Bytes`, keeps its order, and sets the times of the events that have their own.
     pub(crate) decode: Box<dyn Step>,
     pub(crate) timing: Timing,
-    /// It is there for the other side of a join.
+    /// It is set if the source feeds the right-hand input of a join.
     pub(crate) side: Option<Arc<Side>>,
 }
 
-/// The way of some sources that passes the first stages by.
+/// The right-hand input of a join, whose events bypass the stages before the join.
 pub(crate) struct Side {
     pub(crate) steps: Vec<Box<dyn Step>>,
     /// The stage that gets their events.

@@ -97,8 +97,8 @@ pub struct Item {
     pub value: Bytes,
 }
 
-/// What an item has to do with retractions. Only a sink that [replaces items](Output::replaces_items) gets others
-/// than final ones.
+/// Whether an item is final, may be retracted, or is a retraction. A sink gets only final items unless it
+/// [replaces items](Output::replaces_items).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// It is never retracted.

@@ -133,7 +133,7 @@ impl Sites {
             .for_each(|it| self.post.send(Letter::Reader(it, message())));
     }
 
-    /// Lets go of the sources and sinks, and leaves the workers as they are.
+    /// Closes the connections to sources and sinks. The workers keep running, so that they can answer reads.
     pub(super) fn close_connections(&self) {
         self.tell_readers(|| ReaderMsg::Close);
         let sinks = 0..self.post.graph.sinks.len();
