@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use mobula_platform::files::{self, Location};
+use parking_lot::Mutex;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, TransactionBehavior, params_from_iter};
-use tokio::sync::Mutex;
 
 use super::{Batch, Commit, Embedded, Row, Statement, Store, Value, Written, schema, sql};
 use crate::error::{JournalError, Result};
@@ -28,10 +28,17 @@ const APPEND: &str = "INSERT INTO mobula_record VALUES (?1, ?2, ?3) ON CONFLICT 
 
 pub(crate) struct Sqlite {
     name: String,
-    writer: Arc<Mutex<Connection>>,
+    writer: Arc<SharedConnection>,
     /// A connection of its own, so that reads do not wait for a commit.
-    reader: Arc<Mutex<Connection>>,
+    reader: Arc<SharedConnection>,
     risk: Option<&'static str>,
+}
+
+struct SharedConnection {
+    /// Only a thread that is running takes this, so no thread waits for work that is still queued.
+    connection: Mutex<Connection>,
+    /// Tasks wait here, so that they do not each occupy a thread.
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Sqlite {
@@ -65,11 +72,15 @@ impl Sqlite {
 
     async fn on<T: Send + 'static>(
         &self,
-        connection: &Arc<Mutex<Connection>>,
+        shared: &Arc<SharedConnection>,
         work: impl FnOnce(&mut Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T> {
-        let mut connection = connection.clone().lock_owned().await;
-        let done = tokio::task::spawn_blocking(move || work(&mut connection)).await;
+        let (shared, turn) = (shared.clone(), shared.turn.clone().lock_owned().await);
+        let done = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            work(&mut shared.connection.lock())
+        });
+        let done = done.await;
         done.map_err(|error| failed(&self.name, error))?
             .map_err(|error| refused(&self.name, &error))
     }
@@ -123,7 +134,8 @@ impl Store for Sqlite {
 
 impl Embedded for Sqlite {
     fn write_here(&self, batch: &Batch) -> Result<Written> {
-        write(&mut self.writer.blocking_lock(), batch).map_err(|error| refused(&self.name, &error))
+        write(&mut self.writer.connection.lock(), batch)
+            .map_err(|error| refused(&self.name, &error))
     }
 }
 
@@ -136,13 +148,13 @@ fn write(connection: &mut Connection, batch: &Batch) -> rusqlite::Result<Written
     Ok(Written { stored, rows })
 }
 
-fn configure(connection: Connection) -> rusqlite::Result<Arc<Mutex<Connection>>> {
+fn configure(connection: Connection) -> rusqlite::Result<Arc<SharedConnection>> {
     connection.busy_timeout(BUSY_TIMEOUT)?;
     connection.set_prepared_statement_cache_capacity(64);
     for setting in SETTINGS.split_terminator(';').chain(["PRAGMA journal_mode = WAL"]) {
         run(&connection, &sql!(setting))?;
     }
-    Ok(Arc::new(Mutex::new(connection)))
+    Ok(Arc::new(SharedConnection { connection: Mutex::new(connection), turn: Arc::default() }))
 }
 
 fn append(connection: &Connection, commits: &[Commit]) -> rusqlite::Result<Vec<bool>> {
