@@ -161,11 +161,14 @@ impl<P: Peer> Swim<P> {
     fn is_over(&mut self, now: Time) -> bool {
         let connections = &self.connections;
         self.death_reports.retain(|peer, _| connections.contains_key(peer));
-        // Reports of a smaller side that is dead to this node do not count.
-        let reports = self.death_reports.iter().filter(|(peer, report)| {
-            self.is_accused_by(now, **peer) && (report.is_larger || !self.considers_dead(**peer))
-        });
-        let majority = connections.len() / 2 + 1;
+        // A smaller side that is dead to this node has no vote. If it counted as a vote against, a node between
+        // two sides would never give in.
+        let current = self.death_reports.iter().filter(|(peer, _)| self.is_accused_by(now, **peer));
+        let reports = current
+            .clone()
+            .filter(|(peer, report)| report.is_larger || !self.considers_dead(**peer));
+        let voters = connections.len() - (current.count() - reports.clone().count());
+        let majority = voters / 2 + 1;
         if self.is_large() {
             return reports.count() >= ACCUSERS_MAX.min(majority);
         }
