@@ -53,8 +53,9 @@ const FORBIDDEN: [(&str, &[&str]); 13] = [
 ];
 
 /// Where code may be unsafe: a lock-free queue, memory that processes share, what runs between fork and
-/// exec, and libraries that take the sizes of matrices on trust. And of tests, the GPU that is emulated.
-const UNSAFE: [&str; 12] = [
+/// exec, and libraries that take the sizes of matrices on trust. And of tests, the GPU that is emulated and the
+/// clocks of a simulation.
+const UNSAFE: [&str; 13] = [
     "actors/src/mailbox/",
     "cluster/resources/src/store/segment.rs",
     "cluster/resources/src/process/launch.rs",
@@ -65,6 +66,7 @@ const UNSAFE: [&str; 12] = [
     "cluster/resources/src/device/kernel.rs",
     "support/platform/src/children.rs",
     "support/platform/src/memory.rs",
+    "support/platform/src/simulated.rs",
     "tests/cluster/gpus.rs",
     "tests/gpu/src/",
 ];

@@ -7,6 +7,7 @@ is a selection from `features`, and `sql` runs some of that tier again, with Dat
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass
 from typing import Callable, NamedTuple
 
@@ -53,7 +54,7 @@ CORE = [
     "mobula-tasks",
     "test-support",
 ]
-QUICK_TESTS_OF_THE_ROOT = ["cli", "cluster", "corpus", "fraud", "python", "tidy"]
+QUICK_TESTS_OF_THE_ROOT = ["cli", "cluster", "corpus", "fraud", "python", "simulation", "tidy"]
 #: These two have further tests with the other features.
 ALSO_WITH_FEATURES = ["fraud", "python"]
 RIGS = ["faults", "gpu_check", "recover", "scale", "siege", "simulate", "upgrade_ledger", "upgrade_probe"]
@@ -65,6 +66,8 @@ TRAINING_MODULES = "dask joblib libraries ray_train ray_tune sweeps training tra
 RIVALS = [f"rivals-{name}" for name in ("data", "durable", "harness", "serve", "streams", "tasks")]
 
 QUICK_FEATURES = "cli cuda fuzz keyed mdns operate ractor relay tasks test-util".split()
+if sys.platform == "linux":
+    QUICK_FEATURES.append("simulation")
 #: Beyond the wheel, there are the features that only Rust programs use.
 OTHER_FEATURES = "images otlp profiling s3 schedules websockets wheel".split()
 

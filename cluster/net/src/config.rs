@@ -43,6 +43,9 @@ pub struct NetConfig {
     pub observer: bool,
     /// The runtime that serves direct connections. With `None` (the default), that of the network does.
     pub actors: Option<tokio::runtime::Handle>,
+    /// The network to use instead of sockets.
+    #[cfg(feature = "simulation")]
+    pub memory_network: Option<crate::MemoryNetwork>,
     pub(crate) versions: RangeInclusive<u16>,
     /// The features of this layer that do not depend on other settings, and the release.
     pub(crate) own_features: u64,
@@ -68,6 +71,8 @@ impl NetConfig {
             features: 0,
             observer: false,
             actors: None,
+            #[cfg(feature = "simulation")]
+            memory_network: None,
             versions,
             own_features: hello::feature::BULK_AS_CALLS
                 | hello::feature::DIRECT

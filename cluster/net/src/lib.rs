@@ -59,6 +59,8 @@ mod limits;
 mod link;
 #[cfg(feature = "mdns")]
 mod mdns;
+#[cfg(feature = "simulation")]
+mod memory;
 mod message;
 mod muxer;
 mod noise;
@@ -87,6 +89,9 @@ use tokio::{sync::oneshot, task::JoinHandle, time::timeout};
 use hub::{Command, Hub};
 use link::End;
 
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub use self::memory::{Effect, MemoryNetwork, Trouble};
 #[doc(hidden)]
 pub use self::received::{MessageBatch, MessageRef};
 pub use self::{

@@ -31,7 +31,7 @@ use super::{
     direct::connect,
     hedge::HedgedTcp,
     hello::feature,
-    hub::{Counters, Hub},
+    hub::{Command, Counters, Hub},
     limits::{CIRCUITS_MAX, COMMANDS_MAX, NEGOTIATING_STREAMS_MAX, REREAD_INTERVAL},
     muxer::Yamux,
     noise,
@@ -58,18 +58,38 @@ async fn start_swarm(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Net
     check_options(&config)?;
     check(&config)?;
     config.membership.check_own(&config.identity.peer_key())?;
+    #[cfg(feature = "simulation")]
+    if let Some(network) = config.memory_network.clone() {
+        return crate::memory::start(&config, network, inbound);
+    }
     let has_circuits = config.relay || uses_relays(&config);
     let (relay_feature, circuits_max) =
         if has_circuits { (feature::RELAY, CIRCUITS_MAX) } else { (0, 0) };
-    let slow_heartbeats = Arc::default();
-    let muxer = Yamux { slow_heartbeats: Arc::clone(&slow_heartbeats), circuits_max };
+    let (hub, queue) = new_hub(&config, relay_feature, inbound);
+    let muxer = Yamux { slow_heartbeats: Arc::clone(&hub.slow_heartbeats), circuits_max };
     keep_freed_frames();
+    let admission = Admission::new(Arc::clone(&hub), queue);
+    #[cfg(feature = "relay")]
+    if has_circuits {
+        let tcp = transport(muxer.clone(), &config, hub.clone());
+        let (transport, relaying) = crate::relay::add(&config, muxer, tcp, admission);
+        return run(&config, hub, transport, relaying).await;
+    }
+    run(&config, hub.clone(), transport(muxer, &config, hub), admission).await
+}
+
+/// Returns the hub of a node, and the queue of what it asks the swarm to do.
+pub(super) fn new_hub(
+    config: &NetConfig,
+    more_features: u64,
+    inbound: Arc<dyn Inbound>,
+) -> (Arc<Hub>, mpsc::Receiver<Command>) {
     let (commands, queue) = mpsc::channel(COMMANDS_MAX);
     let hub = Arc::new(Hub {
         me: NodeId { key: config.identity.peer_key(), boot: config.boot },
         observer: config.observer,
         versions: config.versions.clone(),
-        features: config.features | config.own_features | relay_feature,
+        features: config.features | config.own_features | more_features,
         identity: config.identity.clone(),
         gateway: config.gateway,
         // A runtime without an I/O driver is recognized by a panic.
@@ -80,21 +100,14 @@ async fn start_swarm(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Net
         membership: config.membership.clone(),
         inbound,
         commands,
-        slow_heartbeats,
+        slow_heartbeats: Arc::default(),
         buffers: Arc::default(),
         counters: Counters::default(),
         links: parking_lot::Mutex::default(),
         strikes: parking_lot::Mutex::default(),
         released: Notify::new(),
     });
-    let admission = Admission::new(Arc::clone(&hub), queue);
-    #[cfg(feature = "relay")]
-    if has_circuits {
-        let tcp = transport(muxer.clone(), &config, hub.clone());
-        let (transport, relaying) = crate::relay::add(&config, muxer, tcp, admission);
-        return run(&config, hub, transport, relaying).await;
-    }
-    run(&config, hub.clone(), transport(muxer, &config, hub), admission).await
+    (hub, queue)
 }
 
 async fn run(
@@ -321,7 +334,7 @@ fn reason(error: &(dyn Error + 'static)) -> String {
 }
 
 /// An address that is given to others, with the node's key.
-fn announce(address: &str, identity: &Identity) -> Result<String, NetError> {
+pub(super) fn announce(address: &str, identity: &Identity) -> Result<String, NetError> {
     let peer = identity.keypair().public().to_peer_id();
     let malformed = |_| NetError::Address { address: address.chars().take(64).collect() };
     let named = parse_address(address, &identity.peer_key())?.with_p2p(peer);

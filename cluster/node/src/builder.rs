@@ -65,6 +65,10 @@ pub struct NodeBuilder {
     limits: Limits,
     gossip: Config,
     network: Option<Handle>,
+    /// Whether the node's own tasks run beside the actors, and not on a thread of their own.
+    pub(crate) shares_runtime: bool,
+    #[cfg(feature = "simulation")]
+    pub(crate) memory_network: Option<mobula_net::MemoryNetwork>,
     pub(crate) extensions: Extensions,
     pub(crate) on_fenced: Option<crate::OnFenced>,
     pub(crate) preparations: Vec<Box<dyn Prepare>>,
@@ -263,7 +267,7 @@ impl NodeBuilder {
         config.features = SHAPES | NAMES | MORE_NAMES;
         config.actors = self.network.is_none().then(Handle::current);
         let id = NodeId { key: config.identity.peer_key(), boot: config.boot };
-        let runtime = System::start()?;
+        let runtime = if self.shares_runtime { System(None) } else { System::start()? };
         let engine = Engine::new(origin_of(id), Handle::current());
         let system =
             runtime.handle().map_or_else(|| engine.clone(), |handle| engine.beside(handle));
@@ -307,6 +311,8 @@ impl NodeBuilder {
         let mut config = NetConfig::new(self.take_identity()?, boot, self.take_members()?);
         config.limits = self.limits.clone();
         config.gateway = self.gateway;
+        #[cfg(feature = "simulation")]
+        config.memory_network.clone_from(&self.memory_network);
         Ok(config)
     }
 

@@ -25,6 +25,8 @@ pub mod memory;
 pub mod neighbour;
 #[cfg(unix)]
 pub mod pressure;
+#[cfg(feature = "simulation")]
+pub mod simulated;
 #[cfg(unix)]
 pub mod sockets;
 #[cfg(unix)]

@@ -5,10 +5,13 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use foldhash::SharedSeed;
+use foldhash::fast::{FoldHasher, SeedableRandomState};
 use mobula_actors::Engine;
 use mobula_actors::carrier::Carrier;
 use mobula_actors::id::{NodeId, PeerKey};
@@ -29,8 +32,31 @@ use mobula_net::{Link, Net, NetError, Verb};
 /// How long the rights of a member outlast its retired link.
 const RIGHTS_KEPT: Duration = Duration::from_secs(5);
 
-/// A table that is used for every message. It has a fast hash function with a secret seed.
-pub(crate) type Table<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
+/// A table that is used for every message.
+pub(crate) type Table<K, V> = HashMap<K, V, FastHash>;
+
+/// A fast hash function with secret seeds. They are random numbers of the system, which a simulation can repeat.
+/// Those of `foldhash` itself come from addresses.
+#[derive(Clone)]
+pub(crate) struct FastHash(SeedableRandomState);
+
+impl Default for FastHash {
+    fn default() -> Self {
+        let random = || RandomState::new().hash_one(());
+        static SHARED: OnceLock<SharedSeed> = OnceLock::new();
+        let shared = SHARED.get_or_init(|| SharedSeed::from_u64(random()));
+        Self(SeedableRandomState::with_seed(random(), shared))
+    }
+}
+
+impl BuildHasher for FastHash {
+    type Hasher = FoldHasher<'static>;
+
+    #[inline]
+    fn build_hasher(&self) -> Self::Hasher {
+        self.0.build_hasher()
+    }
+}
 
 /// Counts the changes that can redirect messages.
 #[derive(Default)]

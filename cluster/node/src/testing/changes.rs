@@ -1,13 +1,15 @@
 //! Adds, drains, replaces, kills, pauses and separates the nodes of a test.
 
 use std::fmt;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 
 use mobula_actors::Fault;
 use mobula_actors::carrier::BoxFuture;
+use mobula_net::Identity;
 use mobula_supervision::SuperviseError;
-use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
 
+use super::hosts::{Host, Lasting};
 use super::{Cluster, PATIENCE, eventually};
 use crate::{Node, NodeBuilder, Standing};
 
@@ -33,13 +35,13 @@ pub struct Program {
     main: Arc<dyn Fn(Node) -> BoxFuture<'static, Result<(), Fault>> + Send + Sync>,
 }
 
-/// A node that [`Cluster::add`] has started. Like a process, it has threads of its own.
+/// A node that [`Cluster::add`] has started. Like a process, it can be paused and killed.
 pub(super) struct Process {
+    pauses: Vec<Lasting>,
+    pub(super) host: Box<dyn Host>,
     node: Node,
+    pub(super) identity: Identity,
     pub(super) program: Program,
-    runtime: Option<Runtime>,
-    /// Its threads wait until these are dropped.
-    pauses: Vec<mpsc::Sender<()>>,
 }
 
 impl Program {
@@ -78,6 +80,10 @@ impl Program {
             }
         })
     }
+
+    pub(super) fn run_on(&self, node: &Node) -> JoinHandle<Result<(), Fault>> {
+        node.0.engine.runtime().spawn((self.main)(node.clone()))
+    }
 }
 
 impl Cluster {
@@ -88,33 +94,15 @@ impl Cluster {
     /// Panics if the node does not start or join, or if its program fails.
     pub async fn add(&self, program: &Program) -> Node {
         let others = self.nodes();
-        let builder =
-            (program.configure)(self.member().join(others.iter().flat_map(Node::addresses)));
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime =
-            runtime.unwrap_or_else(|error| panic!("there is no thread for a node: {error}"));
-        let handle = runtime.handle().clone();
-        let node = match handle.spawn(builder.start()).await {
-            Ok(Ok(node)) => node,
-            failed => {
-                runtime.shutdown_background();
-                panic!("a node did not start: {failed:?}")
-            }
-        };
-        let process = Process {
-            node: node.clone(),
-            program: program.clone(),
-            runtime: Some(runtime),
-            pauses: Vec::new(),
-        };
-        self.processes.lock().push(process);
+        let join = |node: NodeBuilder| node.join(others.iter().flat_map(Node::addresses));
+        let node = self.launch(Identity::generate(), join, program).await;
         eventually(async || {
             others
                 .iter()
                 .all(|other| other.is_fenced() || (knows(other, &node) && knows(&node, other)))
         })
         .await;
-        match handle.spawn((program.main)(node.clone())).await {
+        match program.run_on(&node).await {
             Ok(Ok(())) => node,
             failed => panic!("the program of a node has failed: {failed:?}"),
         }
@@ -155,14 +143,7 @@ impl Cluster {
 
     /// Stops the threads of a node until [`heal`](Self::heal), as SIGSTOP does. Its connections stay open.
     pub fn pause(&self, node: &Node) {
-        self.with(node, |process| {
-            for runtime in [node.0.engine.runtime(), node.0.system.runtime()] {
-                let (pause, end) = mpsc::channel();
-                process.pauses.push(pause);
-                // Nothing is sent, so this returns when the sender is dropped.
-                runtime.spawn(async move { end.recv() });
-            }
-        });
+        self.with(node, |process| process.pauses.push(process.host.pause(node)));
     }
 
     /// Separates `side` from all other nodes until [`heal`](Self::heal). The connections between them are
@@ -185,6 +166,23 @@ impl Cluster {
         }
     }
 
+    /// Starts a node on a host of its own, without running its program.
+    pub(super) async fn launch(
+        &self,
+        identity: Identity,
+        locate: impl FnOnce(NodeBuilder) -> NodeBuilder,
+        program: &Program,
+    ) -> Node {
+        let (host, builder) = (self.site.new_host(), locate(self.member_with(identity.clone())));
+        let node = match host.runtime().spawn((program.configure)(builder).start()).await {
+            Ok(Ok(node)) => node,
+            failed => panic!("a node did not start: {failed:?}"),
+        };
+        let (pauses, program) = (Vec::new(), program.clone());
+        self.processes.lock().push(Process { pauses, host, node: node.clone(), identity, program });
+        node
+    }
+
     pub(super) fn with<R>(&self, node: &Node, change: impl FnOnce(&mut Process) -> R) -> R {
         match self.processes.lock().iter_mut().find(|process| process.node.id() == node.id()) {
             Some(process) => change(process),
@@ -204,14 +202,6 @@ pub(super) fn knows(node: &Node, other: &Node) -> bool {
 fn cut_off(node: &Node, side: Option<&[Node]>) {
     let kept = side.unwrap_or_default().iter().filter_map(Node::id).map(|id| id.key).collect();
     node.cluster().and_then(|cluster| cluster.peers.net(|net| net.admit_only(Some(kept))));
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.pauses.clear();
-        // The node ends with the runtime of its actors.
-        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
-    }
 }
 
 impl fmt::Debug for Program {

@@ -17,16 +17,23 @@
 //! ```
 
 mod changes;
+mod hosts;
 mod schedule;
+#[cfg(feature = "simulation")]
+mod simulation;
 
 use std::fmt::Display;
 use std::panic::Location;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mobula_net::{Certificate, ClusterKey, Identity, Rights};
 
 pub use self::changes::Program;
+use self::hosts::{Loopback, Site};
 pub use self::schedule::{Schedule, Step};
+#[cfg(feature = "simulation")]
+pub use self::simulation::{Disturbance, FailedSeed, Outage, SimulatedCluster, Simulation};
 use crate::{Node, NodeBuilder, Standing};
 
 /// How long the helpers of this module wait. Only what hangs should take that long.
@@ -39,6 +46,7 @@ const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(24);
 #[derive(Debug)]
 pub struct Cluster {
     key: ClusterKey,
+    site: Arc<dyn Site>,
     processes: parking_lot::Mutex<Vec<changes::Process>>,
 }
 
@@ -75,17 +83,18 @@ impl Cluster {
     /// Like [`member`](Self::member), with a given key, such as that of a node which is restarted.
     pub fn member_with(&self, identity: Identity) -> NodeBuilder {
         let certificate = self.key.admit(identity.peer_key(), CERTIFICATE_LIFETIME);
-        builder(identity, certificate)
+        self.builder(identity, certificate)
     }
 
     /// Like [`member`](Self::member), for a node that has only these rights.
     ///
     /// # Panics
-    /// Panics if the rights name more kinds than a certificate can hold.
+    /// Panics if the rights name more kinds than a certificate can hold, or if the cluster is simulated.
     pub fn member_with_rights(&self, rights: Rights) -> NodeBuilder {
+        assert!(self.site.checks_rights(), "simulated nodes have all rights: use `Cluster::new`");
         let identity = Identity::generate();
         match self.key.admit_with(identity.peer_key(), CERTIFICATE_LIFETIME, rights) {
-            Ok(certificate) => builder(identity, certificate),
+            Ok(certificate) => self.builder(identity, certificate),
             Err(error) => panic!("the node cannot be admitted: {error}"),
         }
     }
@@ -111,6 +120,14 @@ impl Cluster {
         all_see(&nodes, count).await;
         nodes
     }
+
+    fn on(site: Arc<dyn Site>, key: ClusterKey) -> Self {
+        Self { key, site, processes: parking_lot::Mutex::default() }
+    }
+
+    fn builder(&self, identity: Identity, certificate: Certificate) -> NodeBuilder {
+        self.site.equip(Node::builder()).members(certificate).key(identity).listen("127.0.0.1:0")
+    }
 }
 
 // A panic leaves the list of processes whole.
@@ -120,7 +137,7 @@ impl std::panic::RefUnwindSafe for Cluster {}
 /// Admits further nodes to an existing cluster, for example from a child process of the test.
 impl From<ClusterKey> for Cluster {
     fn from(key: ClusterKey) -> Self {
-        Self { key, processes: parking_lot::Mutex::default() }
+        Self::on(Arc::new(Loopback), key)
     }
 }
 
@@ -196,10 +213,6 @@ pub fn eventually_blocking<O: Outcome>(mut check: impl FnMut() -> O) -> O::Value
 pub fn in_time<F: IntoFuture>(future: F) -> impl Future<Output = F::Output> {
     let wait = Wait::new();
     async move { tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| wait.fail()) }
-}
-
-fn builder(identity: Identity, certificate: Certificate) -> NodeBuilder {
-    Node::builder().members(certificate).key(identity).listen("127.0.0.1:0")
 }
 
 impl Outcome for bool {

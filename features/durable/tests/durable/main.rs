@@ -53,6 +53,8 @@ mod rollout;
 #[cfg(feature = "schedules")]
 mod schedules;
 mod shop;
+#[cfg(feature = "simulation")]
+mod simulated;
 mod sinks;
 mod streams;
 mod support;

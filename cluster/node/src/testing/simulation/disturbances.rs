@@ -1,0 +1,337 @@
+//! Draws faults that overlap, and starts nodes again as a service manager would.
+//!
+//! Each node has a *slot*, which keeps its address, its key and its program. A fault hits the node that is in a slot
+//! at the time.
+//!
+//! Invariant **DB-1**: the faults follow from the seed alone, so leaving one out changes none of the others.
+
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+use futures::future::{join, join_all};
+use mobula_decisions::machine::Rng;
+use mobula_net::Identity;
+use tokio::time::sleep;
+
+use super::cluster::SimulatedCluster;
+use crate::testing::changes::knows;
+use crate::testing::{PATIENCE, Program, eventually};
+use crate::{Node, NodeBuilder};
+
+/// The average time from one fault to the next.
+const MEAN_GAP: Duration = Duration::from_secs(5);
+/// The length of a fault is up to one of these, so that it ends before, around and long after a verdict.
+const LENGTHS_MAX: [Duration; 4] = [
+    Duration::from_millis(500),
+    Duration::from_secs(3),
+    Duration::from_secs(10),
+    Duration::from_secs(40),
+];
+/// The longest delay of a slow link. Heartbeats still pass in time.
+const DELAY_MAX: Duration = Duration::from_millis(400);
+/// The largest jump of a wall clock.
+const CLOCK_JUMP_SECONDS_MAX: u64 = 600;
+/// How often a slot looks at its node.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// A cluster has settled when all its nodes have known each other for this long.
+const SETTLED_AFTER: Duration = Duration::from_secs(10);
+
+/// A kind of fault for [`SimulatedCluster::disturb`]. Those that last do so for up to 40 s, and mostly much less.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Disturbance {
+    /// A node is killed, and restarted later.
+    Kill,
+    /// A node is drained and stops, and one with a new key takes its address later.
+    Drain,
+    /// A node is killed, and after its restart runs its program before it can reach the others.
+    LateStart,
+    /// A node stops running, while its connections stay open.
+    Pause,
+    /// Nothing passes between one or two nodes and the others.
+    Partition,
+    /// A node hears the others, but they do not hear it.
+    OneWayPartition,
+    /// The connection between two nodes breaks.
+    LostConnection,
+    /// Everything to and from a node takes up to 400 ms longer.
+    SlowLink,
+    /// The wall clock of a node jumps by up to ten minutes, forward or back.
+    ClockJump,
+}
+
+struct Fault {
+    kind: Disturbance,
+    /// The time from the call of `disturb`.
+    start: Duration,
+    length: Duration,
+    slot: usize,
+    other_slot: usize,
+    /// From 0 to 1.
+    strength: f64,
+}
+
+struct Slot {
+    address: String,
+    identity: RefCell<Identity>,
+    program: Program,
+    node: RefCell<Option<Node>>,
+    /// The time before which no node starts here.
+    vacant_until: Cell<Instant>,
+    /// For how long the next node is cut off.
+    late_by: Cell<Option<Duration>>,
+}
+
+/// One call of `disturb`.
+struct Storm<'a> {
+    cluster: &'a SimulatedCluster,
+    slots: Vec<Slot>,
+    has_settled: Cell<bool>,
+}
+
+impl Disturbance {
+    /// Every kind.
+    pub const ALL: &[Self] = &[
+        Self::Kill,
+        Self::Drain,
+        Self::LateStart,
+        Self::Pause,
+        Self::Partition,
+        Self::OneWayPartition,
+        Self::LostConnection,
+        Self::SlowLink,
+        Self::ClockJump,
+    ];
+}
+
+impl SimulatedCluster {
+    /// Lets faults of these kinds begin about every five seconds for `time`, and returns when they have ended and
+    /// the cluster has settled. Run the load beside it, with `tokio::join!`.
+    ///
+    /// The faults overlap, so the cluster may lose a majority or all copies of a state. A node that is declared dead,
+    /// or whose program fails, is restarted with the same key, address and program.
+    ///
+    /// # Panics
+    /// Panics if there are no kinds or fewer than two nodes, or if the nodes do not all find each other within
+    /// [`PATIENCE`] after the last fault.
+    pub async fn disturb(&self, kinds: &[Disturbance], time: Duration) {
+        let slots = Vec::from_iter(self.nodes().into_iter().map(|node| self.slot_of(node)));
+        assert!(
+            !kinds.is_empty() && slots.len() > 1,
+            "`disturb` needs a kind of fault and two nodes"
+        );
+        let faults = self.draw_faults(kinds, time, slots.len());
+        let storm = Storm { cluster: self, slots, has_settled: Cell::new(false) };
+        let faults = async {
+            join(sleep(time), join_all(faults.iter().map(|fault| storm.inflict(fault)))).await;
+            storm.settle().await;
+        };
+        join(faults, join_all(storm.slots.iter().map(|slot| storm.keep_filled(slot)))).await;
+    }
+
+    /// Returns the faults that this trial does not leave out (DB-1).
+    fn draw_faults(&self, kinds: &[Disturbance], time: Duration, slots: usize) -> Vec<Fault> {
+        let first = self.faults_drawn.get();
+        let count = (time.as_millis() / MEAN_GAP.as_millis()).max(1) as u64;
+        self.faults_drawn.set(first + count);
+        let draw = |number| {
+            let mut rng = Rng::new(Rng::new(self.trial.seed).next_u64() ^ number);
+            let mut index = |length: usize| rng.below(length as u64) as usize;
+            let (kind, length_max) =
+                (kinds[index(kinds.len())], LENGTHS_MAX[index(LENGTHS_MAX.len())]);
+            let slot = index(slots);
+            let other_slot = (slot + 1 + index(slots - 1)) % slots;
+            let (start, length) = (part_of(time, rng.unit()), part_of(length_max, rng.unit()));
+            Fault { kind, start, length, slot, other_slot, strength: rng.unit() }
+        };
+        (first..first + count).filter(|it| !self.trial.left_out.contains(it)).map(draw).collect()
+    }
+
+    fn slot_of(&self, node: Node) -> Slot {
+        let address = node.addresses().concat();
+        Slot {
+            address: address.split("/p2p/").next().unwrap_or_default().into(),
+            identity: self.with(&node, |process| process.identity.clone().into()),
+            program: self.with(&node, |process| process.program.clone()),
+            node: RefCell::new(Some(node)),
+            vacant_until: Cell::new(Instant::now()),
+            late_by: Cell::new(None),
+        }
+    }
+}
+
+impl Storm<'_> {
+    async fn inflict(&self, fault: &Fault) {
+        sleep(fault.start).await;
+        let (cluster, slot, length) = (self.cluster, &self.slots[fault.slot], fault.length);
+        let (Some(node), other) = (slot.node(), self.slots[fault.other_slot].node()) else {
+            return;
+        };
+        let note = |what: String| cluster.note(format!("FAULT {} {what}", cluster.name_of(&node)));
+        let alone = std::slice::from_ref(&node);
+        match (fault.kind, other) {
+            (Disturbance::Kill | Disturbance::Drain | Disturbance::LateStart, None) => {}
+            (Disturbance::Kill, _) => {
+                note(format!("is killed, and restarted after {length:?}"));
+                self.vacate(slot, &node, length);
+            }
+            (Disturbance::Drain, _) => {
+                note(format!("is drained, and replaced {length:?} after it has stopped"));
+                let (runtime, own) = (node.0.engine.runtime(), node.clone());
+                // Another fault may kill it meanwhile.
+                if runtime.spawn(async move { own.shut_down(PATIENCE).await }).await.is_ok() {
+                    slot.identity.replace(Identity::generate());
+                }
+                self.vacate(slot, &node, length);
+            }
+            (Disturbance::LateStart, _) => {
+                note(format!("is killed, and restarted while it is cut off for {length:?}"));
+                slot.late_by.set(Some(length));
+                self.vacate(slot, &node, Duration::ZERO);
+                sleep(length).await;
+            }
+            (Disturbance::Pause, _) => {
+                note(format!("is paused for {length:?}"));
+                let _pause = cluster.with(&node, |process| process.host.pause(&node));
+                sleep(length).await;
+            }
+            (Disturbance::Partition, other) => {
+                let other = other.filter(|_| fault.strength < 0.3);
+                let company =
+                    other.as_ref().map(|it| format!(" together with {}", cluster.name_of(it)));
+                note(format!("is cut off for {length:?}{}", company.unwrap_or_default()));
+                let _silence = cluster.silence(&[alone, other.as_slice()].concat());
+                sleep(length).await;
+            }
+            (Disturbance::OneWayPartition, _) => {
+                note(format!("is not heard for {length:?}"));
+                let _silence = cluster.mute(alone);
+                sleep(length).await;
+            }
+            (Disturbance::LostConnection, Some(other)) => {
+                note(format!("loses its connection with {}", cluster.name_of(&other)));
+                cluster.disconnect(&node, &other);
+            }
+            (Disturbance::LostConnection, None) => {}
+            (Disturbance::SlowLink, _) => {
+                let delay = part_of(DELAY_MAX, fault.strength);
+                note(format!("is slower by {delay:?} for {length:?}"));
+                let _delay = cluster.slow_down(alone, delay);
+                sleep(length).await;
+            }
+            (Disturbance::ClockJump, _) => {
+                let seconds = ((2.0 * fault.strength - 1.0) * CLOCK_JUMP_SECONDS_MAX as f64) as i64;
+                note(format!("has its clock moved by {seconds} s"));
+                cluster.shift_clock(&node, seconds);
+            }
+        }
+    }
+
+    /// Ends `node` if it is still in its slot, unless it is the last one of the cluster.
+    fn vacate(&self, slot: &Slot, node: &Node, time: Duration) {
+        if slot.holds(node) && self.cluster.nodes().len() > 1 {
+            slot.node.take();
+            slot.vacant_until.set(Instant::now() + time);
+            self.cluster.kill(node);
+        }
+    }
+
+    async fn keep_filled(&self, slot: &Slot) {
+        while !self.has_settled.get() {
+            match slot.node() {
+                Some(node) if node.is_fenced() || slot.has_new_key(&node) => {
+                    let name = self.cluster.name_of(&node);
+                    self.cluster.note(format!("{name} is out of the cluster, and is restarted"));
+                    self.vacate(slot, &node, Duration::ZERO);
+                }
+                None if Instant::now() >= slot.vacant_until.get() => self.fill(slot).await,
+                _ => {}
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    /// Starts a node, and runs its program once it has joined. If that fails, the node ends as its process would.
+    async fn fill(&self, slot: &Slot) {
+        let cluster = self.cluster;
+        let others = self.slots.iter().map(|it| &it.address).filter(|it| **it != slot.address);
+        let locate = |node: NodeBuilder| node.listen(&slot.address).join(others);
+        let identity = slot.identity.borrow().clone();
+        let node = cluster.launch(identity, locate, &slot.program).await;
+        cluster.note(format!("{} starts", cluster.name_of(&node)));
+        slot.node.replace(Some(node.clone()));
+        let late_by = slot.late_by.take();
+        let outage = async {
+            if let Some(time) = late_by {
+                let _silence = cluster.silence(std::slice::from_ref(&node));
+                sleep(time).await;
+            }
+        };
+        let program = async {
+            let knows_all =
+                || cluster.nodes().iter().all(|it| it.id() == node.id() || knows(&node, it));
+            until(|| late_by.is_some() || knows_all()).await;
+            if let Ok(Err(error)) = slot.program.run_on(&node).await {
+                cluster
+                    .note(format!("the program of {} has failed: {error}", cluster.name_of(&node)));
+                self.vacate(slot, &node, Duration::from_secs(1));
+            }
+        };
+        tokio::select! {
+            _ = join(outage, program) => {}
+            () = until(|| !slot.holds(&node) || node.is_fenced()) => {}
+        }
+    }
+
+    async fn settle(&self) {
+        let mut whole_since = Instant::now();
+        let has_settled = async || {
+            let nodes = self.cluster.nodes();
+            let stranger_of = |node: &Node| {
+                let other = nodes.iter().find(|it| it.id() != node.id() && !knows(node, it))?;
+                let (name, other) = (self.cluster.name_of(node), self.cluster.name_of(other));
+                Some(format!("the cluster does not settle: {name} does not know {other}"))
+            };
+            let problem = nodes.iter().find_map(stranger_of);
+            if problem.is_some() || nodes.len() < self.slots.len() {
+                whole_since = Instant::now();
+            }
+            let is_settled = whole_since.elapsed() >= SETTLED_AFTER;
+            if !is_settled {
+                sleep(LOOK_INTERVAL).await;
+            }
+            is_settled
+                .then_some(())
+                .ok_or_else(|| problem.unwrap_or_else(|| "nodes keep ending".into()))
+        };
+        eventually(has_settled).await;
+        self.cluster.note("the cluster has settled");
+        self.has_settled.set(true);
+    }
+}
+
+impl Slot {
+    fn node(&self) -> Option<Node> {
+        self.node.borrow().clone()
+    }
+
+    /// Whether `node` has been drained, and was left here because it was the last one.
+    fn has_new_key(&self, node: &Node) -> bool {
+        node.id().is_some_and(|id| id.key != self.identity.borrow().peer_key())
+    }
+
+    fn holds(&self, node: &Node) -> bool {
+        self.node().is_some_and(|it| it.id() == node.id())
+    }
+}
+
+async fn until(is_true: impl Fn() -> bool) {
+    while !is_true() {
+        sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// In whole milliseconds, which the timeline shows plainly.
+fn part_of(time: Duration, share: f64) -> Duration {
+    Duration::from_millis(time.mul_f64(share).as_millis() as u64)
+}

@@ -1,0 +1,124 @@
+//! Entities and workflows take effect once on a simulated cluster, whose faults overlap.
+
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use mobula_actors::{Fault, Reply, protocol};
+use mobula_durable::{
+    Durable, DurableBuilder, DurableNode, Entity, EntityRef, Flow, Journal, Tx, Workflow,
+};
+use mobula_node::testing::{Disturbance, Program, SimulatedCluster, Simulation, eventually};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+/// How often the step of a payout has run. Each run of a simulation has a process of its own.
+static PAID: AtomicU64 = AtomicU64::new(0);
+
+#[derive(Serialize, Deserialize)]
+enum TallyMsg {
+    /// Adds one here, and one to the entity with this key.
+    Add(String, Reply<()>),
+    Copy,
+    Read(Reply<u64>),
+}
+protocol!(TallyMsg = "test.tally/1");
+
+#[derive(Default, Serialize, Deserialize)]
+struct Tally(u64);
+
+impl Entity for Tally {
+    const KIND: &'static str = "test.tally";
+    type Msg = TallyMsg;
+    type Event = ();
+
+    fn apply(&mut self, (): ()) {
+        self.0 += 1;
+    }
+
+    async fn handle(&self, msg: TallyMsg, tx: &mut Tx<Self>) -> Result<(), Fault> {
+        match msg {
+            TallyMsg::Add(partner, reply) => {
+                tx.persist(());
+                tx.send::<Self>(&partner, TallyMsg::Copy)?;
+                tx.reply(reply, ());
+            }
+            TallyMsg::Copy => tx.persist(()),
+            TallyMsg::Read(reply) => tx.reply(reply, self.0),
+        }
+        Ok(())
+    }
+}
+
+struct Payout;
+
+impl Workflow for Payout {
+    const KIND: &'static str = "test.payout/1";
+    type Input = u64;
+    type Output = u64;
+
+    async fn run(flow: &mut Flow, number: u64) -> Result<u64, Fault> {
+        flow.sleep(Duration::from_secs(3)).await?;
+        let pay = |_| async move {
+            PAID.fetch_add(1, Ordering::Relaxed);
+            Ok::<_, Fault>(number)
+        };
+        Ok(flow.step("pay", pay).await?)
+    }
+}
+
+#[test]
+fn every_request_counts_once_and_every_workflow_ends() {
+    Simulation::new().seeds(0..3).run(async |cluster| {
+        let journal = Journal::memory().await.unwrap();
+        let durable = move || Durable::new(journal.clone()).entity::<Tally>().workflow::<Payout>();
+        let program = Program::new(move |node| node.durable(durable()));
+        for _ in 0..3 {
+            cluster.add(&program).await;
+        }
+        let is_over = Cell::new(false);
+        let faults = async {
+            cluster.disturb(Disturbance::ALL, Duration::from_secs(20)).await;
+            is_over.set(true);
+        };
+        let load = async {
+            let mut requests = 0;
+            while !is_over.get() {
+                request(cluster, requests).await;
+                requests += 1;
+                sleep(Duration::from_secs(1)).await;
+            }
+            requests
+        };
+        let ((), requests) = tokio::join!(faults, load);
+
+        let read = async |key| cluster.any_node().entity::<Tally>(key).call(TallyMsg::Read).await;
+        for number in 0..requests {
+            let payout = cluster.any_node().workflow::<Payout>(number.to_string());
+            assert_eq!(payout.result().await.unwrap(), number);
+        }
+        eventually(async || read("copy").await.is_ok_and(|count| count >= requests)).await;
+        assert_eq!(
+            (read("first").await.unwrap(), read("copy").await.unwrap()),
+            (requests, requests)
+        );
+        // Only a node that is lost while it runs a step repeats it, and there are four faults.
+        assert!((requests..=requests + 4).contains(&PAID.load(Ordering::Relaxed)));
+    });
+}
+
+/// Repeats both parts through other nodes until they have succeeded.
+async fn request(cluster: &SimulatedCluster, number: u64) {
+    let add = |reply| TallyMsg::Add("copy".into(), reply);
+    eventually(async || {
+        let tally =
+            EntityRef::<Tally>::new(&cluster.any_node(), "first").timeout(Duration::from_secs(2));
+        tally.call_once(number.to_string(), add).await
+    })
+    .await;
+    eventually(async || {
+        let start = cluster.any_node().workflow::<Payout>(number.to_string()).start(number);
+        tokio::time::timeout(Duration::from_secs(2), start).await.ok()?.ok()
+    })
+    .await;
+}

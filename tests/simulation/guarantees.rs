@@ -1,0 +1,222 @@
+//! The sentences of `docs/reference/guarantees.md` hold under faults that overlap, and the cluster then settles.
+
+use std::cell::Cell;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use mobula::prelude::*;
+use mobula::testing::{Disturbance, Program, SimulatedCluster, Simulation, eventually};
+use tokio::runtime::{self, Handle};
+use tokio::time::{sleep, timeout};
+
+use crate::add_nodes;
+
+/// None of these gets a node declared dead.
+const MILD: &[Disturbance] =
+    &[Disturbance::LostConnection, Disturbance::SlowLink, Disturbance::ClockJump];
+const KEYS: u64 = 3;
+const TIME_FOR_COPIES: Duration = Duration::from_secs(2);
+const DEADLINE: Duration = Duration::from_secs(2);
+/// How late a deadline may expire.
+const LATENESS: Duration = Duration::from_millis(25);
+
+/// A burst of messages from one node to one actor, and the number of a message in it.
+type MessageId = (u64, u64);
+
+/// What all actors of a run have handled, and on which node. Each run has a process, and so a list, of its own.
+static HANDLED: Mutex<Vec<(MessageId, runtime::Id)>> = Mutex::new(Vec::new());
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Tickets(u64);
+
+#[mobula::actor(kind = "test.tickets")]
+impl Tickets {
+    fn new(_name: String) -> Self {
+        Self(0)
+    }
+
+    pub fn note(&mut self, id: MessageId) {
+        tracing::debug!(?id, "handled");
+        HANDLED.lock().unwrap().push((id, Handle::current().id()));
+    }
+
+    #[stored]
+    pub fn take(&mut self) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+}
+
+#[derive(Default)]
+struct Outcomes {
+    answered: Vec<MessageId>,
+    rejected: Vec<MessageId>,
+}
+
+/// What a run sends its messages to.
+#[derive(Clone, Copy, PartialEq)]
+enum Subject {
+    /// The child of a tree on the cluster.
+    Singleton,
+    Keys,
+}
+
+#[test]
+fn messages_to_a_singleton_keep_their_promises_under_all_faults() {
+    Simulation::new().seeds(0..40).repeat_first(2).run(async |cluster| {
+        disturb_under_load(cluster, Subject::Singleton, Disturbance::ALL).await;
+    });
+}
+
+#[test]
+fn one_singleton_remains_if_no_node_is_lost() {
+    Simulation::new().seeds(0..20).run(async |cluster| {
+        disturb_under_load(cluster, Subject::Singleton, MILD).await;
+        all_nodes_reach_one_actor(cluster, Subject::Singleton).await;
+    });
+}
+
+#[test]
+fn each_key_has_one_actor_again_after_all_faults() {
+    Simulation::new().seeds(0..8).run(async |cluster| {
+        disturb_under_load(cluster, Subject::Keys, Disturbance::ALL).await;
+        all_nodes_reach_one_actor(cluster, Subject::Keys).await;
+    });
+}
+
+/// This is a known fault. Once it is mended, this test fails, and the singleton can face this kind too.
+#[test]
+fn a_node_that_starts_late_still_makes_a_second_singleton() {
+    let failure = Simulation::new().repeat_first(0).find_failure(async |cluster| {
+        disturb_under_load(cluster, Subject::Singleton, &[Disturbance::LateStart]).await;
+        all_nodes_reach_one_actor(cluster, Subject::Singleton).await;
+    });
+    let failure = failure.unwrap();
+    let foundings = failure.timeline.matches("no other node can take this tree over yet").count();
+    assert!(foundings > 1, "{failure}");
+}
+
+/// So is this: the council does not take the new nodes in, so no checkpoint is confirmed any more.
+#[test]
+fn a_root_that_loses_both_other_members_of_its_council_still_stores_nothing_again() {
+    let failure = Simulation::new().seeds(0..1).find_failure(async |cluster| {
+        let nodes = add_nodes(cluster, 3, &Subject::Singleton.program()).await;
+        sleep(TIME_FOR_COPIES).await;
+        cluster.pause(&nodes[2]);
+        cluster.drain(&nodes[1]).await;
+        cluster.kill(&nodes[2]);
+        add_nodes(cluster, 2, &Program::new(|node| node.host::<Tickets>())).await;
+        all_nodes_reach_one_actor(cluster, Subject::Singleton).await;
+    });
+    let failure = failure.unwrap();
+    assert!(failure.timeline.contains("no answer before the deadline"), "{failure}");
+}
+
+impl Subject {
+    fn program(self) -> Program {
+        let tree = Supervisor::spec(Strategy::OneForOne).named("office").on_cluster();
+        match self {
+            Self::Singleton => Program::new(|node| node.host::<Tickets>())
+                .with_tree(tree.child("tickets", Tickets::spec(String::new()).anywhere())),
+            Self::Keys => Program::new(|node| node.host_keyed::<Tickets>()),
+        }
+    }
+
+    async fn find(self, node: &Node, key: u64) -> Option<ActorRef<TicketsMsg>> {
+        match self {
+            Self::Singleton => {
+                let tree = node.cluster_tree("office");
+                timeout(DEADLINE, tree.child("tickets")).await.ok()?.ok()?
+            }
+            Self::Keys => Some(node.keyed::<Tickets>(key.to_string())),
+        }
+    }
+}
+
+async fn disturb_under_load(cluster: &SimulatedCluster, subject: Subject, kinds: &[Disturbance]) {
+    add_nodes(cluster, 3 + cluster.random_below(3) as usize, &subject.program()).await;
+    sleep(TIME_FOR_COPIES).await;
+    let (is_over, bursts) = (Cell::new(false), Cell::new(0));
+    let faults = async {
+        cluster.disturb(kinds, Duration::from_secs(25)).await;
+        is_over.set(true);
+    };
+    let send_to = async |key: u64| {
+        let mut outcomes = Outcomes::default();
+        while !is_over.get() {
+            if let Some(actor) = subject.find(&cluster.any_node(), key).await {
+                send_burst(cluster, &actor, bursts.replace(bursts.get() + 1), &mut outcomes).await;
+            }
+            sleep(Duration::from_millis(cluster.random_below(1_000))).await;
+        }
+        outcomes
+    };
+    let ((), outcomes) = tokio::join!(faults, join_all((0..KEYS).map(&send_to)));
+    check_messages(&outcomes, kinds.iter().all(|kind| MILD.contains(kind)));
+}
+
+async fn send_burst(
+    cluster: &SimulatedCluster,
+    actor: &ActorRef<TicketsMsg>,
+    burst: u64,
+    outcomes: &mut Outcomes,
+) {
+    for number in 0..1 + cluster.random_below(6) {
+        let (id, began) = ((burst, number), Instant::now());
+        tracing::debug!(?id, "sending");
+        if cluster.random_below(2) == 0 {
+            if actor.note(id).cast().is_err() {
+                outcomes.rejected.push(id);
+            }
+            continue;
+        }
+        match actor.note(id).timeout(DEADLINE).await {
+            Ok(()) => outcomes.answered.push(id),
+            Err(CallError::Rejected(_)) => outcomes.rejected.push(id),
+            Err(_) => {}
+        }
+        assert!(began.elapsed() <= DEADLINE + LATENESS, "a call took {:?}", began.elapsed());
+    }
+}
+
+/// A node that was declared dead in error still handles what has reached it. So there is one order only if that
+/// cannot happen, and otherwise one for each node.
+fn check_messages(outcomes: &[Outcomes], has_one_order: bool) {
+    let (mut handled, mut latest) = (BTreeSet::new(), HashMap::new());
+    for &((burst, number), node) in HANDLED.lock().unwrap().iter() {
+        assert!(handled.insert((burst, number)), "{:?} was handled twice", (burst, number));
+        let earlier = latest.insert((burst, (!has_one_order).then_some(node)), number);
+        assert!(earlier < Some(number), "{:?} was handled after {earlier:?}", (burst, number));
+    }
+    assert!(!handled.is_empty());
+    for Outcomes { answered, rejected } in outcomes {
+        assert_eq!(answered.iter().find(|id| !handled.contains(id)), None, "answered, not handled");
+        assert_eq!(rejected.iter().find(|id| handled.contains(id)), None, "rejected, but handled");
+    }
+}
+
+/// A single instance gives each node a higher ticket than the node before, in two rounds.
+async fn all_nodes_reach_one_actor(cluster: &SimulatedCluster, subject: Subject) {
+    let nodes = cluster.nodes();
+    if subject == Subject::Singleton {
+        let actors = nodes.iter().flat_map(Node::actors);
+        let instances = actors.filter(|it| it.kind == std::any::type_name::<Tickets>()).count();
+        assert_eq!(instances, 1, "the singleton does not run once");
+    }
+    for key in 0..KEYS {
+        let mut tickets = Vec::new();
+        for node in nodes.iter().chain(&nodes) {
+            let take = async || match subject.find(node, key).await {
+                Some(actor) => actor.take().await.map_err(|error| error.to_string()),
+                None => Err("the actor is not found".into()),
+            };
+            tickets.push(eventually(take).await);
+        }
+        assert!(
+            tickets.is_sorted_by(|one, next| one < next),
+            "there are two instances: {tickets:?}"
+        );
+    }
+}

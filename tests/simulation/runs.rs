@@ -1,0 +1,79 @@
+//! A seed repeats its run, and a failure is shrunk and explained.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant, SystemTime};
+
+use mobula::testing::{Disturbance, Program, Simulation};
+use tokio::time::sleep;
+
+use crate::add_nodes;
+
+/// WD-1.
+#[test]
+fn clocks_hash_tables_and_races_of_the_test_are_repeatable() {
+    Simulation::new().seeds(0..3).repeat_first(3).run(async |cluster| {
+        let began = Instant::now();
+        add_nodes(cluster, 2, &Program::new(|node| node)).await;
+        for _ in 0..20 {
+            let winner = tokio::select! { () = async {} => 1, () = async {} => 2 };
+            let (order, now) = (HashSet::<u8>::from_iter(0..9), SystemTime::now());
+            cluster.note(format!("{winner} {order:?} {now:?}"));
+        }
+        sleep(Duration::from_secs(30)).await;
+        assert!(began.elapsed() >= Duration::from_secs(30));
+    });
+}
+
+/// BW-1.
+#[test]
+fn blocking_work_takes_no_simulated_time() {
+    Simulation::new().seeds(0..2).repeat_first(2).run(async |cluster| {
+        let began = Instant::now();
+        let work = |rounds| {
+            tokio::task::spawn_blocking(move || (0..rounds).map(std::hint::black_box).sum::<u64>())
+        };
+        let sums = tokio::try_join!(work(2_000_000), work(3)).unwrap();
+        cluster.note(format!("{sums:?}"));
+        assert_eq!(sums.1, 3);
+        assert!(began.elapsed() <= Duration::from_millis(10), "{:?}", began.elapsed());
+    });
+}
+
+#[test]
+#[should_panic(expected = "two runs of seed")]
+fn a_test_that_is_not_repeatable_is_reported() {
+    Simulation::new().seeds(0..1).run(async |cluster| cluster.note(std::process::id()));
+}
+
+/// DB-1.
+#[test]
+fn a_failure_keeps_only_the_faults_that_it_needs() {
+    let failure = Simulation::new().find_failure(async |cluster| {
+        let first = add_nodes(cluster, 3, &Program::new(|node| node)).await.remove(0);
+        let kinds = [Disturbance::Kill, Disturbance::SlowLink];
+        cluster.disturb(&kinds, Duration::from_secs(30)).await;
+        assert!(cluster.nodes().iter().any(|node| node.id() == first.id()), "the first is gone");
+    });
+    let failure = failure.unwrap();
+    assert_eq!((failure.faults_drawn, failure.faults_needed), (6, 1), "{failure}");
+    let text = failure.to_string();
+    assert_eq!(text.matches("FAULT").count(), 1, "{text}");
+    for part in ["FAULT node 1 (", "is killed", "the first is gone", "MOBULA_SEEDS="] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
+#[should_panic(expected = "has not ended within 60s")]
+fn a_test_that_waits_for_ever_fails() {
+    let simulation = Simulation::new().seeds(0..1).time_limit(Duration::from_secs(60));
+    simulation.run(async |_| std::future::pending().await);
+}
+
+#[test]
+#[should_panic(expected = "a test of its own")]
+fn a_second_simulation_is_refused() {
+    for _ in 0..2 {
+        Simulation::new().seeds(0..1).run(async |_| {});
+    }
+}
