@@ -56,6 +56,7 @@ mod runtimes;
 #[cfg(feature = "process")]
 mod sharers;
 mod singletons;
+#[cfg(feature = "simulation")]
 mod slow_moves;
 mod strangers;
 mod support;

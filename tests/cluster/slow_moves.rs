@@ -7,130 +7,142 @@ use mobula::node::limits::SUCCESSION_TIMEOUT;
 use mobula::node::{Drained, Standing};
 use mobula::prelude::*;
 use mobula::supervision::SupervisorSpec;
-use mobula::testing::{Cluster, Program, eventually};
+use mobula::testing::{Cluster, Program, SimulatedCluster, Simulation, eventually};
 use mobula_node::extension::engine;
 use tokio::time::sleep;
 
 use crate::puppet::{GateMsg, Make, Msg, Puppet, notes, shut_in};
-use crate::relay::{Relay, Weather};
-use crate::support::{PATIENCE, all_see, member, members};
+use crate::support::PATIENCE;
 
 /// FW-3.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_waits_for_the_casts_of_a_sender_that_stalls() {
-    // It is too short for a connection to count as broken.
-    const STALL: Duration = Duration::from_millis(1_500);
-    let cluster = Cluster::new();
-    let (home, sender) = (add(&cluster, "spare").await, add(&cluster, "spare").await);
-    let host = add(&cluster, "puppets").await;
-    let tree = Supervisor::spec(Strategy::OneForOne).child("child", movable());
-    let tree = home.supervise(tree).await.unwrap();
-    add(&cluster, "puppets").await;
-    home.register("child", &tree.child::<Msg>("child").unwrap()).await.unwrap();
-    let child: ActorRef<Msg> = eventually(async || sender.lookup("child").await).await;
-    assert_eq!(notes(&child).await, [0; 0]);
+#[test]
+fn a_move_waits_for_the_casts_of_a_sender_that_stalls() {
+    simulate(async |cluster| {
+        // It is too short for a connection to count as broken.
+        const STALL: Duration = Duration::from_millis(1_500);
+        let (home, sender) = (add(cluster, "spare").await, add(cluster, "spare").await);
+        let host = add(cluster, "puppets").await;
+        let tree = Supervisor::spec(Strategy::OneForOne).child("child", movable());
+        let tree = home.supervise(tree).await.unwrap();
+        add(cluster, "puppets").await;
+        home.register("child", &tree.child::<Msg>("child").unwrap()).await.unwrap();
+        let child: ActorRef<Msg> = eventually(async || sender.lookup("child").await).await;
+        assert_eq!(notes(&child).await, [0; 0]);
 
-    cluster.pause(&sender);
-    child.cast(Msg::Note(1)).unwrap();
-    let stall = async {
-        sleep(STALL).await;
-        cluster.heal();
-    };
-    let (drained, ()) = tokio::join!(host.drain(PATIENCE), stall);
+        cluster.pause(&sender);
+        child.cast(Msg::Note(1)).unwrap();
+        let stall = async {
+            sleep(STALL).await;
+            cluster.heal();
+        };
+        let (drained, ()) = tokio::join!(host.drain(PATIENCE), stall);
 
-    assert_eq!(drained, Drained { moved: 1, left: 0 });
-    assert_eq!(notes(&child).await, [1]);
+        assert_eq!(drained, Drained { moved: 1, left: 0 });
+        assert_eq!(notes(&child).await, [1]);
+    });
 }
 
 /// FW-4, RE-3.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mailbox_that_travels_for_long_arrives_whole_although_the_root_leaves_meanwhile() {
-    // Each call is a batch with a round trip of its own, so they take longer than a reservation lasts.
-    const CALLS: u8 = 14;
-    const DELAY: Duration = Duration::from_millis(250);
-    let (nodes, relays) = behind_relays(5).await;
-    let root = &nodes[0];
-    let tree = root.supervise(tree_on_cluster().child("child", movable())).await.unwrap();
-    let place = tree.children().await[0].node;
-    let host = nodes.iter().find(|node| node.id() == place).unwrap();
-    let caller = nodes[1..].iter().find(|node| node.id() != place).unwrap();
-    let child: ActorRef<Msg> = caller.cluster_tree("slow").child("child").await.unwrap().unwrap();
-    let gate = shut_in(caller, &child).await;
+#[test]
+fn a_mailbox_that_travels_for_long_arrives_whole_although_the_root_leaves_meanwhile() {
+    simulate(async |cluster| {
+        // Each call is a batch with a round trip of its own, so they take longer than a reservation lasts.
+        const CALLS: u8 = 14;
+        const DELAY: Duration = Duration::from_millis(250);
+        for label in ["spare", "puppets", "puppets", "puppets", "puppets"] {
+            add(cluster, label).await;
+        }
+        let nodes = cluster.nodes();
+        let root = &nodes[0];
+        let tree = root.supervise(tree_on_cluster().child("child", movable())).await.unwrap();
+        let place = tree.children().await[0].node;
+        let host = nodes.iter().find(|node| node.id() == place).unwrap();
+        let caller = nodes[1..].iter().find(|node| node.id() != place).unwrap();
+        let child: ActorRef<Msg> =
+            caller.cluster_tree("slow").child("child").await.unwrap().unwrap();
+        let gate = shut_in(caller, &child).await;
 
-    let calls = (0..CALLS).map(async |number| {
-        let payload = Payload(vec![number; 50 << 10].into());
-        let echo = child.call(|reply| Msg::Echo(payload, reply)).timeout(PATIENCE).await;
-        echo.map(|payload| payload.0[0])
-    });
-    let changes = async {
-        let waiting = || engine(host).exported(child.id()).map(|it| it.control().backlog());
-        eventually(async || waiting() == Some(CALLS.into())).await;
-        relays.iter().for_each(|it| it.turn(Weather { delay: DELAY, ..Weather::default() }));
-        let root_leaves = async {
-            gate.send(GateMsg::Open).await.unwrap();
-            eventually(async || waiting().is_none()).await;
-            root.shut_down(PATIENCE).await;
+        let calls = (0..CALLS).map(async |number| {
+            let payload = Payload(vec![number; 50 << 10].into());
+            let echo = child.call(|reply| Msg::Echo(payload, reply)).timeout(PATIENCE).await;
+            echo.map(|payload| payload.0[0])
+        });
+        let changes = async {
+            let waiting = || engine(host).exported(child.id()).map(|it| it.control().backlog());
+            eventually(async || waiting() == Some(CALLS.into())).await;
+            // Each packet is delayed at both of its ends.
+            let slow_down = |node| cluster.slow_down(std::slice::from_ref(node), DELAY / 2);
+            let _slow = Vec::from_iter(nodes.iter().map(slow_down));
+            let root_leaves = async {
+                gate.send(GateMsg::Open).await.unwrap();
+                eventually(async || waiting().is_none()).await;
+                root.shut_down(PATIENCE).await;
+            };
+            tokio::join!(host.drain(PATIENCE), root_leaves);
         };
-        tokio::join!(host.drain(PATIENCE), root_leaves);
-    };
-    let (answers, ()) = tokio::join!(join_all(calls), changes);
+        let (answers, ()) = tokio::join!(join_all(calls), changes);
 
-    assert_eq!(answers, Vec::from_iter((0..CALLS).map(Ok)));
+        assert_eq!(answers, Vec::from_iter((0..CALLS).map(Ok)));
+    });
 }
 
 /// DR-4.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drain_and_a_checkpoint_wait_for_a_take_over_that_first_restarts_a_slow_child() {
-    let cluster = Cluster::new();
-    let (root, host) = (add(&cluster, "models").await, add(&cluster, "puppets").await);
-    add(&cluster, "spare").await;
-    let tree = tree_on_cluster()
-        .child("model", Model::spec(()).needs(Demand::default().label("models")).anywhere())
-        .child("child", movable());
-    let _tree = root.supervise(tree).await.unwrap();
-    let caller = add(&cluster, "models").await;
-    add(&cluster, "puppets").await;
-    let child: ActorRef<Msg> = caller.cluster_tree("slow").child("child").await.unwrap().unwrap();
-    child.call(|reply| Msg::NoteStored(1, reply)).timeout(PATIENCE).await.unwrap();
+#[test]
+fn a_drain_and_a_checkpoint_wait_for_a_take_over_that_first_restarts_a_slow_child() {
+    simulate(async |cluster| {
+        let (root, host) = (add(cluster, "models").await, add(cluster, "puppets").await);
+        add(cluster, "spare").await;
+        let tree = tree_on_cluster()
+            .child("model", Model::spec(()).needs(Demand::default().label("models")).anywhere())
+            .child("child", movable());
+        let _tree = root.supervise(tree).await.unwrap();
+        let caller = add(cluster, "models").await;
+        add(cluster, "puppets").await;
+        let child: ActorRef<Msg> =
+            caller.cluster_tree("slow").child("child").await.unwrap().unwrap();
+        child.call(|reply| Msg::NoteStored(1, reply)).timeout(PATIENCE).await.unwrap();
 
-    cluster.kill(&root);
-    sees_gone(&host, &root).await;
-    let stored = child.call(|reply| Msg::NoteStored(2, reply)).timeout(PATIENCE);
-    let (stored, drained) = tokio::join!(stored, host.drain(PATIENCE));
+        cluster.kill(&root);
+        sees_gone(&host, &root).await;
+        let stored = child.call(|reply| Msg::NoteStored(2, reply)).timeout(PATIENCE);
+        let (stored, drained) = tokio::join!(stored, host.drain(PATIENCE));
 
-    assert_eq!((stored, drained), (Ok(()), Drained { moved: 1, left: 0 }));
-    assert_eq!(notes(&child).await, [1, 2]);
+        assert_eq!((stored, drained), (Ok(()), Drained { moved: 1, left: 0 }));
+        assert_eq!(notes(&child).await, [1, 2]);
+    });
 }
 
 /// HE-3.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_waits_for_a_slow_election_after_the_root_has_left() {
-    let cluster = Cluster::new();
-    let (root, caller) = (add(&cluster, "puppets").await, add(&cluster, "spare").await);
-    let tree = root.supervise(tree_on_cluster().child("child", movable())).await.unwrap();
-    // The child will move here, and the caller will have to ask the next root where it is.
-    let voter = add(&cluster, "puppets").await;
-    let child: ActorRef<Msg> = caller.cluster_tree("slow").child("child").await.unwrap().unwrap();
-    child.call(|reply| Msg::NoteStored(1, reply)).timeout(PATIENCE).await.unwrap();
-    // A busy actor keeps the root in the cluster after its hand-over, until the voter is paused.
-    let local = Supervisor::spec(Strategy::OneForOne).child("busy", Puppet::spec(Make::Plain));
-    let local = root.supervise(local).await.unwrap();
-    let gate = shut_in(&root, &local.child("busy").unwrap()).await;
+#[test]
+fn a_call_waits_for_a_slow_election_after_the_root_has_left() {
+    simulate(async |cluster| {
+        let (root, caller) = (add(cluster, "puppets").await, add(cluster, "spare").await);
+        let tree = root.supervise(tree_on_cluster().child("child", movable())).await.unwrap();
+        // The child will move here, and the caller will have to ask the next root where it is.
+        let voter = add(cluster, "puppets").await;
+        let child: ActorRef<Msg> =
+            caller.cluster_tree("slow").child("child").await.unwrap().unwrap();
+        child.call(|reply| Msg::NoteStored(1, reply)).timeout(PATIENCE).await.unwrap();
+        // A busy actor keeps the root in the cluster after its hand-over, until the voter is paused.
+        let local = Supervisor::spec(Strategy::OneForOne).child("busy", Puppet::spec(Make::Plain));
+        let local = root.supervise(local).await.unwrap();
+        let gate = shut_in(&root, &local.child("busy").unwrap()).await;
 
-    let call = async {
-        tree.wait().await;
-        cluster.pause(&voter);
-        gate.send(GateMsg::Open).await.unwrap();
-        sees_gone(&caller, &root).await;
-        let stall = async {
-            sleep(SUCCESSION_TIMEOUT.mul_f64(1.1)).await;
-            cluster.heal();
+        let call = async {
+            tree.wait().await;
+            cluster.pause(&voter);
+            gate.send(GateMsg::Open).await.unwrap();
+            sees_gone(&caller, &root).await;
+            let stall = async {
+                sleep(SUCCESSION_TIMEOUT.mul_f64(1.1)).await;
+                cluster.heal();
+            };
+            tokio::join!(child.call(Msg::Notes).timeout(PATIENCE), stall).0
         };
-        tokio::join!(child.call(Msg::Notes).timeout(PATIENCE), stall).0
-    };
-    let (answer, ()) = tokio::join!(call, root.stop());
+        let (answer, ()) = tokio::join!(call, root.stop());
 
-    assert_eq!(answer, Ok(vec![1]));
+        assert_eq!(answer, Ok(vec![1]));
+    });
 }
 
 /// An actor whose restarts take longer than anything waits for a successor that has not announced itself.
@@ -153,6 +165,10 @@ impl Actor for Model {
     }
 }
 
+fn simulate(test: impl AsyncFnOnce(&SimulatedCluster) + Send) {
+    Simulation::new().seeds(0..4).repeat_first(0).run(test);
+}
+
 fn movable() -> Spec<Puppet> {
     Puppet::spec(Make::Plain).needs(Demand::default().label("puppets")).anywhere()
 }
@@ -168,21 +184,4 @@ async fn add(cluster: &Cluster, label: &'static str) -> Node {
 async fn sees_gone(observer: &Node, node: &Node) {
     let is_gone = |it: &Member| Some(it.node) == node.id() && it.standing == Standing::Gone;
     assert!(observer.until(PATIENCE, |members| members.iter().any(is_gone)).await);
-}
-
-/// Starts nodes whose connections all pass the relays. All but the first have the label `puppets`.
-async fn behind_relays(count: usize) -> (Vec<Node>, Vec<Relay>) {
-    let (keys, list) = members(count);
-    let (mut nodes, mut relays) = (Vec::new(), Vec::new());
-    for key in keys {
-        let relay = Relay::start(0).await;
-        let node = member(key, &list, nodes.first()).announce(relay.address()).host::<Puppet>();
-        let node = if nodes.is_empty() { node } else { node.label("puppets") };
-        let node = node.start().await.unwrap();
-        relay.leads_to(&node.addresses()[1]);
-        nodes.push(node);
-        relays.push(relay);
-    }
-    all_see(&nodes, count).await;
-    (nodes, relays)
 }

@@ -14,28 +14,75 @@ use super::ledger::{Books, new, old};
 
 const CHILDREN: [&str; 3] = ["cash", "loans", "fees"];
 const KEYS: usize = 6;
-/// The seeds mostly wait, so several run together.
+/// On real clusters the seeds mostly wait, so several run together.
 const SEEDS_AT_A_TIME: usize = 6;
 
 /// KH-1, KH-2, KR-1, MA-1, DP-1, RE-3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn planned_changes_lose_no_message_no_state_and_no_call() {
-    each_seed(|seed| run(seed, false)).await;
+    on_real_clusters(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failures_lose_no_change_that_was_stored() {
-    each_seed(|seed| run(seed, true)).await;
+    on_real_clusters(true).await;
 }
 
-async fn each_seed<F: Future<Output = ()>>(run: impl Fn(u64) -> F) {
-    stream::iter(Schedule::seeds(0..2)).for_each_concurrent(SEEDS_AT_A_TIME, run).await;
+#[cfg(feature = "simulation")]
+mod simulated {
+    use std::time::Duration;
+
+    use mobula::prelude::*;
+    use mobula::testing::{SimulatedCluster, Simulation};
+    use tokio::time::sleep;
+
+    use super::run;
+
+    /// No node is declared dead after such a silence.
+    const STALL_MS_MAX: u64 = 3_500;
+
+    #[test]
+    fn planned_changes_lose_nothing_although_nodes_stall() {
+        Simulation::new().seeds(1..3).repeat_first(0).run(async |cluster| {
+            tokio::select! {
+                () = run(cluster, cluster.seed(), false) => {}
+                () = stall_one_node_at_a_time(cluster) => {}
+            }
+        });
+    }
+
+    #[test]
+    fn failures_lose_no_change_that_was_stored() {
+        let simulation = Simulation::new().seeds(1..3).repeat_first(0);
+        simulation.run(async |cluster| run(cluster, cluster.seed(), true).await);
+    }
+
+    async fn stall_one_node_at_a_time(cluster: &SimulatedCluster) {
+        loop {
+            sleep(Duration::from_millis(1_000 + cluster.random_below(2_000))).await;
+            // A side with all of these nodes is cut off from the client.
+            let side = if cluster.random_below(3) == 0 {
+                cluster.nodes()
+            } else {
+                vec![cluster.any_node()]
+            };
+            let (_silence, time) = (cluster.silence(&side), cluster.random_below(STALL_MS_MAX));
+            let ids = Vec::from_iter(side.iter().filter_map(Node::id));
+            cluster.note(format!("{ids:?} are cut off for {time} ms"));
+            sleep(Duration::from_millis(time)).await;
+        }
+    }
 }
 
-async fn run(seed: u64, has_failures: bool) {
+async fn on_real_clusters(has_failures: bool) {
+    let run = async |seed| run(&Cluster::new(), seed, has_failures).await;
+    stream::iter(Schedule::seeds(0..1)).for_each_concurrent(SEEDS_AT_A_TIME, &run).await;
+}
+
+async fn run(cluster: &Cluster, seed: u64, has_failures: bool) {
     let schedule =
         if has_failures { Schedule::with_failures(seed) } else { Schedule::planned(seed) };
-    let (cluster, old, new) = (Cluster::new(), old::program(&CHILDREN), new::program(&CHILDREN));
+    let (old, new) = (old::program(&CHILDREN), new::program(&CHILDREN));
     for _ in 0..3 {
         cluster.add(&old).await;
     }
@@ -58,7 +105,7 @@ async fn run(seed: u64, has_failures: bool) {
     let changes = async {
         for step in schedule.steps() {
             if has_failures {
-                copies_are_made(&cluster).await;
+                copies_are_made(cluster).await;
             }
             cluster.apply(step, &old, &new).await;
         }
