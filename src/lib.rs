@@ -69,6 +69,7 @@
 //! | `cuda` | no | GPUs of NVIDIA; needs nothing to build |
 //! | `ractor` | no | runs actors written for the crate ractor |
 //! | `test-util` | no | deadlines follow tokio's clock, which tests can pause |
+//! | `simulation` | no | tests of real nodes in virtual time, with faults from a seed |
 //! | `keyed` | no | an actor for each key, replicated in memory |
 //! | `durable` | no | entities and workflows with a journal in SQLite |
 //! | `postgres` | no | journals in PostgreSQL |
@@ -260,6 +261,9 @@ mod manual {
     struct Extensions;
     #[doc = include_str!("../docs/guides/actors/testing.md")]
     struct Testing;
+    #[cfg(all(feature = "keyed", feature = "simulation"))]
+    #[doc = include_str!("../docs/guides/actors/simulation.md")]
+    struct Simulation;
     #[doc = include_str!("../docs/guides/actors/supervision.md")]
     struct Supervision;
     #[doc = include_str!("../docs/guides/actors/placement.md")]

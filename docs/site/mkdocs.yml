@@ -77,6 +77,7 @@ nav:
           - guides/actors/actors.md
           - guides/actors/supervision.md
           - guides/actors/testing.md
+          - guides/actors/simulation.md
           - guides/actors/keyed.md
           - guides/actors/topics.md
           - guides/actors/tasks.md
