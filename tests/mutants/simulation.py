@@ -24,7 +24,7 @@ MUTANTS: list[tuple[str, str, str, str]] = [
      "        if lived {\n            out.push(Output::Event(event));\n        }",
      "        let _ = lived;\n        out.push(Output::Event(event));"),
     ("one_report_of_death_suffices", GOSSIP + "declared_dead.rs",
-     "let majority = voters / 2 + 1;", "let majority = 1;"),
+     "let majority = connections.len() / 2 + 1;", "let majority = 1;"),
     ("peer_in_error_not_declared_dead", GOSSIP + "declared_dead.rs",
      ">= CONFIRMED_WITHIN", ">= 1_000 * CONFIRMED_WITHIN"),
     ("every_death_believed", GOSSIP + "declared_dead.rs",

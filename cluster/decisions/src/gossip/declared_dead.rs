@@ -2,9 +2,9 @@
 //!
 //! A single member may be in error, for example because it joined on the smaller side of a
 //! partition. So a node accepts that it was declared dead only if a majority of its connected peers
-//! say so, or if two peers of a larger side keep saying so; in a large cluster, three reports are
-//! enough. If a peer repeats it after the others had time to confirm, that peer is declared dead
-//! instead, because its decision cannot be withdrawn.
+//! say so, or if two peers of a larger side keep saying so, or one if this node is alone; in a large
+//! cluster, three reports are enough. If a peer repeats it after the others had time to confirm, that
+//! peer is declared dead instead, because its decision cannot be withdrawn.
 //!
 //! Until this is settled, errors of the smaller side of a partition must not spread (see `hearsay`).
 //! So a node that a larger side has declared dead does not send its table. This applies for a limited
@@ -161,20 +161,19 @@ impl<P: Peer> Swim<P> {
     fn is_over(&mut self, now: Time) -> bool {
         let connections = &self.connections;
         self.death_reports.retain(|peer, _| connections.contains_key(peer));
-        // A smaller side that is dead to this node has no vote. If it counted as a vote against, a node between
-        // two sides would never give in.
-        let current = self.death_reports.iter().filter(|(peer, _)| self.is_accused_by(now, **peer));
-        let reports = current
-            .clone()
-            .filter(|(peer, report)| report.is_larger || !self.considers_dead(**peer));
-        let voters = connections.len() - (current.count() - reports.clone().count());
-        let majority = voters / 2 + 1;
+        // Reports of a smaller side that is dead to this node do not count.
+        let reports = self.death_reports.iter().filter(|(peer, report)| {
+            self.is_accused_by(now, **peer) && (report.is_larger || !self.considers_dead(**peer))
+        });
+        let majority = connections.len() / 2 + 1;
         if self.is_large() {
             return reports.count() >= ACCUSERS_MAX.min(majority);
         }
         // Restarted nodes connect to both sides, so the reports may never become a majority.
         let larger = reports.clone().filter(|(_, report)| report.is_larger && report.is_settled());
-        reports.count() >= majority || larger.count() > 1
+        // A node that is alone waits for no second report: a newcomer may be the only one to which it looks smaller.
+        let needed = if self.count_side(now) == 1 { 1 } else { 2 };
+        reports.count() >= majority || larger.count() >= needed
     }
 
     /// Handles the notice of a member that a later node with the same key has taken the place of this

@@ -75,7 +75,7 @@ impl<P: Peer> Swim<P> {
     }
 
     /// This node and the living members that answer it and have not declared it dead.
-    fn count_side(&self, now: Time) -> u32 {
+    pub(super) fn count_side(&self, now: Time) -> u32 {
         let is_on_side = |(key, connection): &(&P, &Connection)| {
             connection.answer_due.is_none_or(|due| now < due)
                 && self.table.get(**key).is_some_and(|member| member.lives(connection.boot))
