@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::add_nodes;
 
-/// WD-1.
+/// WO-1.
 #[test]
 fn clocks_hash_tables_and_races_of_the_test_are_repeatable() {
     Simulation::new().seeds(0..3).repeat_first(3).run(async |cluster| {

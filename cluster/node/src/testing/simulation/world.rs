@@ -3,7 +3,7 @@
 //! Each machine is a tokio runtime without threads or sockets. In a round, the network delivers what is due, each
 //! machine runs until all its tasks wait, and the clock advances. No time passes while a task runs.
 //!
-//! Invariant **WD-1**: every choice comes from the seed, so a seed gives the same packets at the same times.
+//! Invariant **WO-1**: every choice comes from the seed, so a seed gives the same packets at the same times.
 
 use std::cell::RefCell;
 use std::fmt;
