@@ -238,8 +238,16 @@ class Surviving(Nodes):
         self.assertEqual(get(log.add.remote("tea")), 1)
         for pid in list(self.nodes)[1:]:
             self.end(pid, SIGKILL)
-        eventually(lambda: len(mobula.status()["nodes"]) == 1)
-        self.assertRaisesRegex(mobula.MobulaError, "no majority", get, log.add.remote("milk"))
+
+        def is_refused():
+            try:
+                get(log.add.remote("milk"))
+            except mobula.MobulaError as error:
+                return "no majority" in str(error)
+            return False
+
+        # A running actor answers until its node has asked the others in vain.
+        eventually(is_refused)
 
     def test_a_ledger_loses_nothing_through_joins_drains_a_deploy_and_a_rollback(self):
         def account_class(has_note):
