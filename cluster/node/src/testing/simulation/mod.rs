@@ -27,7 +27,7 @@ use super::Schedule;
 /// Runs a test many times on a simulated cluster, each time with another seed.
 ///
 /// The seed decides the delays of the network, the order in which nodes run, the faults and all random numbers. Time
-/// passes only while every task waits, so a minute takes a fraction of a second. This needs Linux.
+/// passes only while every task waits, so no wait takes real time. This needs Linux.
 ///
 /// Each run is a new process of the test's program, which repeats the test up to this point. A test can therefore
 /// have only one simulation.
