@@ -89,7 +89,8 @@ mod replacements {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(target_os = "linux")]
+#[cfg(test)]
 mod tests {
     use std::hash::{BuildHasher, RandomState};
     use std::thread;
