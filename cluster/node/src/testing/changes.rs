@@ -37,9 +37,11 @@ pub struct Program {
 
 /// A node that [`Cluster::add`] has started. Like a process, it can be paused and killed.
 pub(super) struct Process {
+    /// The fields are dropped in this order: the node resumes, and then ends with its host.
     pauses: Vec<Lasting>,
     pub(super) host: Box<dyn Host>,
     node: Node,
+    #[cfg_attr(not(feature = "simulation"), expect(dead_code, reason = "only a restart needs it"))]
     pub(super) identity: Identity,
     pub(super) program: Program,
 }
