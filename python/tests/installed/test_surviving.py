@@ -238,6 +238,7 @@ class Surviving(Nodes):
         self.assertEqual(get(log.add.remote("tea")), 1)
         for pid in list(self.nodes)[1:]:
             self.end(pid, SIGKILL)
+        eventually(lambda: len(mobula.status()["nodes"]) == 1)
 
         def is_refused():
             try:
