@@ -354,6 +354,9 @@ impl<A: Kind> KeyRun<'_, A> {
             // replica, from where it is copied once there is a majority.
             let is_in_vain =
                 self.is_orphaned() || (self.shards.majority.is_lost() && self.may_give_up());
+            if self.is_orphaned() && !self.keeper.is_confirmed() {
+                tracing::error!(target: "mobula::keyed", kind = A::NAME, key = self.keeper.key, "the last checkpoint of a key is lost, because another node has taken the key without a handover");
+            }
             if self.keeper.is_confirmed() || is_in_vain {
                 // The next activation gets these messages first (KU-2).
                 self.inbox.put_back(self.actor.take_waiting(), groups);

@@ -1,4 +1,7 @@
 //! Takes over the shards that the view assigns to this node.
+//!
+//! Invariant **KO-1**: a node claims a shard only if no other claim has reached it since it asked for the handover.
+//! The hosts have agreed to end the ownership that they had then, and a later owner would lose its running actors.
 
 use std::sync::Arc;
 
@@ -19,13 +22,10 @@ impl<A: Kind> Shards<A> {
     /// Takes over shards until the node ends.
     pub(crate) async fn keep_balanced(self: Arc<Self>) {
         while self.directory.node().is_some() {
-            // A claim that leaves out a host would give outdated copies a later term.
-            let may_claim = self.misses_no_host();
             let view = self.directory.view();
             let missing = (0..=Shard::MAX).filter(|shard| self.must_claim(*shard, &view));
             let missing: Vec<_> = missing.take(MOVING_MAX).collect();
-            let may_claim = may_claim && self.majority.vouches_for(&view);
-            if !may_claim || missing.is_empty() || self.take_over(&missing, &view).await.is_none() {
+            if missing.is_empty() || self.take_over(&missing, &view).await.is_none() {
                 tokio::time::sleep(VIEW_INTERVAL).await;
             }
         }
@@ -46,6 +46,12 @@ impl<A: Kind> Shards<A> {
 
     async fn take_over(self: &Arc<Self>, shards: &[Shard], view: &View) -> Option<()> {
         let others = || view.hosts.iter().copied().filter(|host| *host != self.me);
+        let promises = Vec::from_iter(shards.iter().map(|it| self.replicas.get(*it).promised));
+        // A claim that leaves out a host would give outdated copies a later term.
+        let has_all_hosts = self.misses_no_host() && self.directory.view().hosts == view.hosts;
+        if !has_all_hosts || !self.majority.vouches_for(view) {
+            return None;
+        }
         let released =
             join_all(others().map(|host| self.ask_to_hand_over(host, shards, view))).await;
         let (mut term, mut leavers) = (self.highest_term(shards), Vec::new());
@@ -55,7 +61,14 @@ impl<A: Kind> Shards<A> {
             leavers.push((host, keys));
         }
         let term = term.saturating_add(1);
-        self.claim(shards.to_vec(), term, self.me)?;
+        for (shard, promised) in shards.iter().zip(promises) {
+            let mut replica = self.replicas.get(*shard);
+            // KO-1.
+            if replica.promised != promised || !replica.promise(term, self.me) {
+                return None;
+            }
+        }
+        tracing::debug!(target: "mobula::keyed", term, ?shards, "claiming shards");
         let merged = join_all(others().map(|host| self.claim_and_merge(host, shards, term))).await;
         merged.into_iter().collect::<Option<()>>()?;
         leavers.push((self.me, self.activations.leavers(shards)));
