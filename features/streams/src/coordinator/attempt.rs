@@ -51,6 +51,8 @@ pub(super) struct Attempt<'a> {
     figures: Figures,
     /// The number of children that are not ready yet.
     unready_children: usize,
+    /// Those of them that are workers, and so are still loading the checkpoint.
+    unready_workers: usize,
     /// The recorded rounds that have not begun again. It is `None` once the readers read ahead.
     recorded: Option<VecDeque<Round>>,
     /// The number of the last round that an earlier attempt has recorded.
@@ -95,6 +97,7 @@ impl<'a> Attempt<'a> {
             checkpoints: Checkpoints::new(graph.checkpoint_interval(), Instant::now()),
             figures: Figures::new(history.checkpoint.totals.clone(), Instant::now()),
             unready_children: plan.readers.len() + plan.workers.len() + graph.sinks.len(),
+            unready_workers: plan.workers.len(),
             recorded: Some(history.rounds.clone().into()),
             last_recorded: last.number,
             last_begin: Instant::now(),
@@ -143,14 +146,16 @@ impl<'a> Attempt<'a> {
         self.is_saved() && self.rounds.begun.is_last && self.frontier.lowest(now()).is_none()
     }
 
-    /// Whether the state is at least as new as anything that was delivered or read before.
+    /// Whether the state is at least as new as anything that was delivered or read before. That does not depend
+    /// on sources and sinks, unless there are rounds to replay.
     pub(super) fn has_caught_up(&self) -> bool {
-        self.unready_children == 0 && self.rounds.computed.number >= self.last_recorded
+        self.unready_workers == 0 && self.rounds.computed.number >= self.last_recorded
     }
 
     pub(super) fn read(&mut self, read: Read) {
         // Without events there are no rounds, but the windows of a view still have to move.
-        let now = if self.rounds.computing() == 0 { self.watermark() } else { NEVER };
+        let is_idle = self.unready_children == 0 && self.rounds.computing() == 0;
+        let now = if is_idle { self.watermark() } else { NEVER };
         self.reads.send(&self.sites.post, read, now);
     }
 

@@ -64,6 +64,8 @@ pub(crate) struct SharedStream {
     pub(crate) questions: Mutex<Option<mpsc::Sender<Question>>>,
     /// Whether the status of a stream that waits names an event, which may then be skipped.
     pub(crate) offers_skip: AtomicBool,
+    /// Whether the workers of the present attempt have the state, although a source or a sink may still be opening.
+    pub(crate) has_caught_up: AtomicBool,
     /// The workers of the last attempt, which may outlast the term (CT-5).
     pub(crate) old_workers: Mutex<Option<Standby>>,
 }
@@ -185,6 +187,7 @@ impl Term {
         let mut attempt = Attempt::new(sites, store);
         let result = self.drive(&mut attempt).await;
         shared.offers_skip.store(false, Ordering::Relaxed);
+        shared.has_caught_up.store(false, Ordering::Relaxed);
         self.publish(StreamStatus {
             state: StreamState::Starting,
             reason: None,
@@ -215,6 +218,7 @@ impl Term {
         let mut closing_since = None;
         loop {
             if attempt.has_caught_up() {
+                self.shared.has_caught_up.store(true, Ordering::Relaxed);
                 *self.shared.old_workers.lock() = None;
             }
             let pause = attempt.advance().await?;

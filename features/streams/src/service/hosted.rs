@@ -39,7 +39,8 @@ pub(super) struct Hosted {
 
 impl Hosted {
     pub(super) fn new(name: &str, graph: Graph) -> Self {
-        let (status, questions, offers_skip, old_workers, reported, sites) = Default::default();
+        let (status, questions, offers_skip, has_caught_up, old_workers, reported, sites) =
+            Default::default();
         let shared = SharedStream {
             name: name.to_owned(),
             graph: Arc::new(graph),
@@ -47,6 +48,7 @@ impl Hosted {
             status,
             questions,
             offers_skip,
+            has_caught_up,
             old_workers,
         };
         Self { shared: Arc::new(shared), reported, sites, released: Notify::new() }
@@ -152,12 +154,14 @@ impl Hosted {
         .await;
     }
 
-    /// A stream that is starting drops a read, so that its caller also asks the previous coordinator.
+    /// A stream that is still loading its state drops a read, so that its caller also asks the previous coordinator.
     fn read(&self, read: Read) {
         let state = self.shared.status.lock().as_ref().map(|status| status.state);
+        let is_loading = state == Some(StreamState::Starting)
+            && !self.shared.has_caught_up.load(Ordering::Relaxed);
         match self.shared.old_workers.lock().as_ref().filter(|it| !it.has_ended()) {
             Some(workers) => workers.read(read),
-            None if state == Some(StreamState::Starting) => {}
+            None if is_loading => {}
             None => {
                 let Read { kind, key, form, reply } = read;
                 self.queue(Question::Read { kind, key, form, reply });

@@ -76,7 +76,7 @@ async fn a_deploy_replaces_the_coordinator_without_repeating_a_call() {
 /// CT-5.
 #[cfg(feature = "postgres")]
 #[tokio::test(flavor = "multi_thread")]
-async fn the_old_workers_answer_reads_while_a_node_joins_and_while_the_coordinator_is_replaced() {
+async fn reads_are_answered_although_a_source_is_slow_to_open_nodes_change() {
     use mobula_node::testing::eventually;
 
     use crate::support::{Total, sales, totals};

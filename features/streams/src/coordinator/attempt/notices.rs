@@ -38,6 +38,7 @@ impl Attempt<'_> {
         match notice {
             Notice::Opened(child, holdings) => {
                 self.unready_children -= 1;
+                self.unready_workers -= usize::from(matches!(child, Child::Worker(_)));
                 self.figures
                     .holdings
                     .extend(holdings.into_iter().map(|(name, it)| ((name, child), it)));

@@ -70,7 +70,7 @@ impl Attempt<'_> {
             StreamState::Waiting
         } else if self.is_finished() {
             StreamState::Finished
-        } else if self.has_caught_up() {
+        } else if self.unready_children == 0 && self.has_caught_up() {
             StreamState::Running
         } else {
             StreamState::Starting
