@@ -5,11 +5,12 @@
 //! is limited in size, and no node has a table of all actors.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::{CallError, Reply, SpawnBoxed};
+use mobula_actors::{CallError, Control, Reply, SpawnBoxed};
 
 use crate::members::peers::Table;
 use crate::members::peers::origin_of;
@@ -153,8 +154,12 @@ impl Routing {
     pub(crate) fn answer_locate(&self, actor: ActorId, next: bool, reply: Reply<Located>) {
         let is_unplaced =
             actor.origin == origin_of(self.peers.id) && self.children.find(actor).is_none();
-        let control = self.peers.engine.exported(actor).map(|exported| exported.control());
-        match control.filter(|control| is_unplaced && !control.has_ended()) {
+        let exported =
+            self.peers.engine.exported(actor).or_else(|| self.peers.system.exported(actor));
+        // The receivers of topics and of keys are listed under well-known ids instead of their own.
+        let never_moves = |control: &Arc<dyn Control>| is_unplaced || control.id() != actor;
+        let control = exported.map(|exported| exported.control()).filter(never_moves);
+        match control.filter(|control| !control.has_ended()) {
             Some(control) => reply.send(Located::At(self.peers.id, control.epoch())),
             None => self.children.locate(actor, next, reply),
         }

@@ -186,6 +186,14 @@ impl Topics {
         self.peers().is_some_and(|peers| peers.membership.is_gone(node))
     }
 
+    /// Whether the last messages of a node can no longer be on their way to a subscriber that moves. Relays then
+    /// forget which of them they have had.
+    pub(super) fn is_long_gone(&self, node: NodeId) -> bool {
+        let is_recent =
+            |peers: &Peers| peers.membership.is_gone_since_less_than(node, TOPIC_MOVE_TIMEOUT);
+        self.is_gone(node) && !self.peers().is_some_and(is_recent)
+    }
+
     pub(super) fn has_moved(&self, actor: ActorId) -> bool {
         self.moved.lock().contains_key(&actor)
     }

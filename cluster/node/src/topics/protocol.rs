@@ -88,6 +88,8 @@ impl Topics {
     fn handle(self: Arc<Self>, from: NodeId, message: TopicMsg) {
         match message {
             TopicMsg::Joined { topic, reply } => self.welcome(from, topic, reply),
+            // After a partition, a node may repeat messages before it hears that it was declared dead.
+            TopicMsg::Deliver { .. } if self.is_long_gone(from) => {}
             TopicMsg::Deliver { topic, batch, reply } => {
                 // Without an answer, the sender of a malformed batch has to deal with it.
                 let Some(messages) = batch.open(from) else { return };

@@ -18,7 +18,6 @@ use tokio::time::{Instant, timeout_at};
 use super::error::{Missed, TopicError};
 use super::hub::{TOPIC, Topics};
 use super::intake::{Intake, Positions, Receipt};
-use super::limits::TOPIC_MOVE_TIMEOUT;
 use super::message::Message;
 use super::moves::Arrivals;
 use super::outbox::Outbox;
@@ -266,14 +265,7 @@ impl Pump {
         let subscribers = relay.table.lock().sweep(relay);
         relay.counts.subscribers.store(subscribers, Ordering::Relaxed);
         relay.leave_if_unused();
-        if let Some(membership) = relay.topics.peers().map(|peers| &peers.membership) {
-            // The last messages of a node can still be on their way to a subscriber that moves.
-            let is_past = |node: &NodeId| {
-                membership.is_gone(*node)
-                    && !membership.is_gone_since_less_than(*node, TOPIC_MOVE_TIMEOUT)
-            };
-            relay.intake.lock().positions.retain(|node, _| !is_past(node));
-        }
+        relay.intake.lock().positions.retain(|node, _| !relay.topics.is_long_gone(*node));
         self.report(subscribers);
         let mut relays = self.relay.topics.relays.lock();
         // The table of relays and this task have one reference each.
