@@ -6,7 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{ActorRef, CallError, DEADLINE_DEFAULT, Group, Protocol, SpawnBoxed, Why};
+use mobula_actors::{
+    ActorRef, CallError, DEADLINE_DEFAULT, Group, NameError, Protocol, SpawnBoxed, Why,
+};
 use mobula_node::{Node, WeakNode};
 use tokio::runtime::Handle;
 
@@ -105,15 +107,26 @@ impl<M: Protocol> Follower<M> {
         }
     }
 
-    /// Gives the standbys that can adopt the running replicas a short time to take over.
-    pub(crate) async fn give_way(&self) {
+    /// Gives the standbys that can adopt the running replicas a short time to take over. Fails if another node
+    /// gets the name meanwhile.
+    pub(crate) async fn give_way(&self) -> Result<(), NameError> {
         let taken_over = async {
-            while self.look_up().await.is_err() {
+            // The name may still lead to the claim that this node has withdrawn.
+            let here = self.node.upgrade().and_then(|node| node.id());
+            while self
+                .look_up()
+                .await
+                .ok()
+                .is_none_or(|holder| node_of(&self.node, &holder) == here)
+            {
                 tokio::time::sleep(SCALING_INTERVAL).await;
             }
         };
-        // There may be no such standby.
-        let _ = tokio::time::timeout(GIVE_WAY_TIMEOUT, taken_over).await;
+        match tokio::time::timeout(GIVE_WAY_TIMEOUT, taken_over).await {
+            Ok(()) => Err(NameError::Taken(self.group.name().into())),
+            // There may be no such standby.
+            Err(_) => Ok(()),
+        }
     }
 
     /// Prepares to follow again, after this node has run the controller.
@@ -186,7 +199,7 @@ impl<M: Protocol> Follower<M> {
         Ok(())
     }
 
-    pub(crate) async fn look_up(&self) -> Result<ActorRef<ReportMsg>, ServiceError> {
+    async fn look_up(&self) -> Result<ActorRef<ReportMsg>, ServiceError> {
         let node = self.node.upgrade().ok_or(ServiceError::Stopped)?;
         Ok(node.lookup(self.group.name()).await?)
     }

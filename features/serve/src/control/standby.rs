@@ -3,6 +3,9 @@
 //! Of the nodes that start the service, the one that gets its name runs the controller. The others
 //! follow it, and store its spec and its record. When the name becomes free, one of them claims it, and its
 //! tree adopts the replicas that still run.
+//!
+//! Invariant **SY-1**: a node without a record, which would end those replicas, first gives way to the standbys that
+//! have one. It decides that while it holds the name, since only then does it know that there is no controller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +20,9 @@ use crate::control::controller::Controller;
 use crate::control::follower::{Contact, Follower};
 use crate::control::home::{is_gone, is_leaving};
 use crate::control::orders::{Control, Orders};
-use crate::control::record::Record;
 use crate::control::scaler::Scaling;
 use crate::control::tree::ReplicaTree;
-use crate::control::version::Version;
+use crate::control::version::{StoredSpec, Version};
 use crate::error::ServiceError;
 use crate::limits::SCALING_INTERVAL;
 
@@ -41,13 +43,7 @@ pub(crate) async fn start_or_join<M: Protocol>(
     let mut standby =
         Standby { node: node.downgrade(), balancer, scaling, on_partition, follower, tree: None };
     let (control, orders) = Control::new();
-    // If the controller has just died, this node would end the replicas that a standby can adopt.
-    if standby.follower.look_up().await.is_err()
-        && ReplicaTree::has_orphans(node, &standby.balancer.name).await
-    {
-        standby.follower.give_way().await;
-    }
-    match standby.claim(node, None).await {
+    match standby.claim(node).await {
         Ok(controller) => {
             Handle::current().spawn_boxed(standby.run(Some(controller), orders));
             control.launch(version).await
@@ -122,13 +118,9 @@ impl<M: Protocol> Standby<M> {
     }
 
     async fn try_take_over(&self) -> Option<Controller<M>> {
-        // Without a record, this node would end all replicas.
-        if self.follower.record.is_none() {
-            self.follower.give_way().await;
-        }
         let node = self.node.upgrade()?;
         let record = self.follower.record.as_ref();
-        match self.claim(&node, record).await {
+        match self.claim(&node).await {
             Ok(mut controller) => {
                 controller.take_over(&node, record, &self.follower.others);
                 Some(controller)
@@ -143,17 +135,34 @@ impl<M: Protocol> Standby<M> {
         }
     }
 
-    async fn claim(
+    /// SY-1.
+    async fn claim(&self, node: &Node) -> Result<Controller<M>, ServiceError> {
+        let spec = self.follower.spec.as_ref().ok_or(ServiceError::NotOwner)?;
+        match self.try_claim(node, spec.clone(), self.follower.record.is_none()).await {
+            Err(ServiceError::NotOwner) => {
+                self.follower.give_way().await?;
+                self.try_claim(node, spec.clone(), false).await
+            }
+            claimed => claimed,
+        }
+    }
+
+    /// If it `spares_orphans` and finds any, it releases the name again and fails with `NotOwner`.
+    async fn try_claim(
         &self,
         node: &Node,
-        record: Option<&Record>,
+        spec: StoredSpec,
+        spares_orphans: bool,
     ) -> Result<Controller<M>, ServiceError> {
-        let spec = self.follower.spec.clone().ok_or(ServiceError::NotOwner)?;
+        let record = self.follower.record.as_ref();
         let (min, max) = record.map_or((self.scaling.min, self.scaling.max), |record| record.range);
         let (scaling, version) = (Scaling { min, max, ..self.scaling }, spec.version());
         let tree = async {
             if let Some(tree) = &self.tree {
                 tree.stop().await;
+            }
+            if spares_orphans && ReplicaTree::has_orphans(node, &self.balancer.name).await {
+                return Err(ServiceError::NotOwner);
             }
             if let Some(record) = record {
                 // If it stays, its replicas are used until they have been replaced.
