@@ -11,11 +11,8 @@ use mobula::testing::{Disturbance, Program, SimulatedCluster, Simulation, eventu
 use tokio::runtime::{self, Handle};
 use tokio::time::{sleep, timeout};
 
-use crate::add_nodes;
+use crate::{MILD, add_nodes};
 
-/// None of these gets a node declared dead.
-const MILD: &[Disturbance] =
-    &[Disturbance::LostConnection, Disturbance::SlowLink, Disturbance::ClockJump];
 const KEYS: u64 = 3;
 const TIME_FOR_COPIES: Duration = Duration::from_secs(2);
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -83,6 +80,25 @@ fn each_key_has_one_actor_again_after_all_faults() {
     Simulation::new().seeds(0..8).run(async |cluster| {
         disturb_under_load(cluster, Subject::Keys, Disturbance::ALL).await;
         all_nodes_reach_one_actor(cluster, Subject::Keys).await;
+    });
+}
+
+#[test]
+fn a_deploy_and_a_rollback_reach_every_node_under_all_faults() {
+    Simulation::new().seeds(0..3).run(async |cluster| {
+        let version = |label: &'static str| {
+            Program::new(move |node| node.host_keyed::<Tickets>().label(label))
+        };
+        add_nodes(cluster, 3, &version("old")).await;
+        for label in ["new", "old"] {
+            cluster
+                .disturb_deploy(Disturbance::ALL, Duration::from_secs(10), &version(label))
+                .await;
+            assert!(
+                cluster.nodes().iter().all(|node| node.members()[0].labels.contains(&label.into()))
+            );
+            all_nodes_reach_one_actor(cluster, Subject::Keys).await;
+        }
     });
 }
 

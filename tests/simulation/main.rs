@@ -1,11 +1,17 @@
 //! Real nodes in virtual time. `MOBULA_SEEDS=0..5000` runs further seeds.
 
+mod directories;
 mod guarantees;
 mod network;
+mod planned_changes;
 mod runs;
 
 use mobula::prelude::*;
-use mobula::testing::{Program, SimulatedCluster};
+use mobula::testing::{Disturbance, Program, SimulatedCluster};
+
+/// None of these gets a node declared dead.
+const MILD: &[Disturbance] =
+    &[Disturbance::LostConnection, Disturbance::SlowLink, Disturbance::ClockJump];
 
 async fn add_nodes(cluster: &SimulatedCluster, count: usize, program: &Program) -> Vec<Node> {
     for _ in 0..count {

@@ -50,6 +50,8 @@ mod status;
 mod store;
 mod time;
 mod tree;
+#[cfg(feature = "simulation")]
+mod unreliable;
 mod upkeep;
 mod waker;
 mod witness;
@@ -77,6 +79,8 @@ pub use status::Status;
 #[cfg(feature = "postgres")]
 #[doc(hidden)]
 pub use store::postgres::connect::Connector as PostgresConnector;
+#[cfg(feature = "simulation")]
+pub use unreliable::UnreliableJournal;
 pub use workflow::children::Child;
 pub use workflow::client::WorkflowRef;
 pub use workflow::first::First;

@@ -97,7 +97,8 @@ impl Cluster {
     pub async fn add(&self, program: &Program) -> Node {
         let others = self.nodes();
         let join = |node: NodeBuilder| node.join(others.iter().flat_map(Node::addresses));
-        let node = self.launch(Identity::generate(), join, program).await;
+        let launched = self.launch(Identity::generate(), join, program).await;
+        let node = launched.unwrap_or_else(|why| panic!("a node did not start: {why}"));
         eventually(async || {
             others
                 .iter()
@@ -174,15 +175,12 @@ impl Cluster {
         identity: Identity,
         locate: impl FnOnce(NodeBuilder) -> NodeBuilder,
         program: &Program,
-    ) -> Node {
+    ) -> Result<Node, Fault> {
         let (host, builder) = (self.site.new_host(), locate(self.member_with(identity.clone())));
-        let node = match host.runtime().spawn((program.configure)(builder).start()).await {
-            Ok(Ok(node)) => node,
-            failed => panic!("a node did not start: {failed:?}"),
-        };
+        let node = host.runtime().spawn((program.configure)(builder).start()).await??;
         let (pauses, program) = (Vec::new(), program.clone());
         self.processes.lock().push(Process { pauses, host, node: node.clone(), identity, program });
-        node
+        Ok(node)
     }
 
     pub(super) fn with<R>(&self, node: &Node, change: impl FnOnce(&mut Process) -> R) -> R {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_durable::{
-    Durable, DurableBuilder, DurableNode, Entity, EntityRef, Flow, Journal, Tx, Workflow,
+    Durable, DurableBuilder, DurableNode, Entity, EntityRef, Flow, Tx, UnreliableJournal, Workflow,
 };
 use mobula_node::testing::{Disturbance, Program, SimulatedCluster, Simulation, eventually};
 use serde::{Deserialize, Serialize};
@@ -70,7 +70,8 @@ impl Workflow for Payout {
 #[test]
 fn every_request_counts_once_and_every_workflow_ends() {
     Simulation::new().seeds(0..3).run(async |cluster| {
-        let journal = Journal::memory().await.unwrap();
+        let database = UnreliableJournal::new().await.unwrap();
+        let journal = database.journal();
         let durable = move || Durable::new(journal.clone()).entity::<Tally>().workflow::<Payout>();
         let program = Program::new(move |node| node.durable(durable()));
         for _ in 0..3 {
@@ -78,7 +79,8 @@ fn every_request_counts_once_and_every_workflow_ends() {
         }
         let is_over = Cell::new(false);
         let faults = async {
-            cluster.disturb(Disturbance::ALL, Duration::from_secs(20)).await;
+            let time = Duration::from_secs(20);
+            tokio::join!(cluster.disturb(Disturbance::ALL, time), database.disturb(cluster, time));
             is_over.set(true);
         };
         let load = async {
@@ -102,7 +104,7 @@ fn every_request_counts_once_and_every_workflow_ends() {
             (read("first").await.unwrap(), read("copy").await.unwrap()),
             (requests, requests)
         );
-        // Only a node that is lost while it runs a step repeats it, and there are four faults.
+        // Only a node that is lost while it runs a step repeats it, and there are four such faults.
         assert!((requests..=requests + 4).contains(&PAID.load(Ordering::Relaxed)));
     });
 }

@@ -10,5 +10,7 @@ mod openai;
 mod python;
 mod replicas;
 mod routes;
+#[cfg(feature = "simulation")]
+mod simulated;
 mod take_over;
 mod worker;

@@ -8,14 +8,14 @@
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
-use futures::future::{join, join_all};
+use futures::future::{OptionFuture, join, join_all, join3};
 use mobula_decisions::machine::Rng;
 use mobula_net::Identity;
 use tokio::time::sleep;
 
 use super::cluster::SimulatedCluster;
 use crate::testing::changes::knows;
-use crate::testing::{PATIENCE, Program, eventually};
+use crate::testing::{PATIENCE, Program};
 use crate::{Node, NodeBuilder};
 
 /// The average time from one fault to the next.
@@ -31,10 +31,14 @@ const LENGTHS_MAX: [Duration; 4] = [
 const DELAY_MAX: Duration = Duration::from_millis(400);
 /// The largest jump of a wall clock.
 const CLOCK_JUMP_SECONDS_MAX: u64 = 600;
+/// The pause after a node or its program has failed to start.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// How often a slot looks at its node.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// A cluster has settled when all its nodes have known each other for this long.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
+/// How long that may take. In a deploy, the wait includes faults that have not ended yet.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A kind of fault for [`SimulatedCluster::disturb`]. Those that last do so for up to 40 s, and mostly much less.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,8 +64,10 @@ pub enum Disturbance {
     ClockJump,
 }
 
+/// What the seed has decided about one fault.
 struct Fault {
-    kind: Disturbance,
+    /// An index into the kinds that were asked for.
+    kind: usize,
     /// The time from the call of `disturb`.
     start: Duration,
     length: Duration,
@@ -74,7 +80,7 @@ struct Fault {
 struct Slot {
     address: String,
     identity: RefCell<Identity>,
-    program: Program,
+    program: RefCell<Program>,
     node: RefCell<Option<Node>>,
     /// The time before which no node starts here.
     vacant_until: Cell<Instant>,
@@ -113,32 +119,59 @@ impl SimulatedCluster {
     ///
     /// # Panics
     /// Panics if there are no kinds or fewer than two nodes, or if the nodes do not all find each other within
-    /// [`PATIENCE`] after the last fault.
+    /// five minutes after the last fault.
     pub async fn disturb(&self, kinds: &[Disturbance], time: Duration) {
+        self.run_storm(kinds, time, None).await;
+    }
+
+    /// Like [`disturb`](Self::disturb), but meanwhile replaces the nodes one at a time by nodes with `program`. Call
+    /// it again with the old program for a rollback.
+    ///
+    /// # Panics
+    /// Panics as `disturb` does.
+    pub async fn disturb_deploy(&self, kinds: &[Disturbance], time: Duration, program: &Program) {
+        self.run_storm(kinds, time, Some(program)).await;
+    }
+
+    /// Starts a fault of your own about every five seconds for `time`, such as the outage of a mock. `fault` gets
+    /// the time for which it should last. Like all others, these faults overlap, and a failure keeps only those
+    /// that it needs.
+    pub async fn disturb_with(&self, time: Duration, fault: impl AsyncFn(Duration)) {
+        let inflict = async |Fault { start, length, .. }| {
+            sleep(start).await;
+            fault(length).await;
+        };
+        join(sleep(time), join_all(self.draw_faults(time, 1, 1).into_iter().map(&inflict))).await;
+    }
+
+    async fn run_storm(&self, kinds: &[Disturbance], time: Duration, deploy: Option<&Program>) {
         let slots = Vec::from_iter(self.nodes().into_iter().map(|node| self.slot_of(node)));
         assert!(
             !kinds.is_empty() && slots.len() > 1,
             "`disturb` needs a kind of fault and two nodes"
         );
-        let faults = self.draw_faults(kinds, time, slots.len());
+        let faults = self.draw_faults(time, kinds.len(), slots.len());
         let storm = Storm { cluster: self, slots, has_settled: Cell::new(false) };
         let faults = async {
-            join(sleep(time), join_all(faults.iter().map(|fault| storm.inflict(fault)))).await;
-            storm.settle().await;
+            let faults = faults.iter().map(|fault| storm.inflict(kinds[fault.kind], fault));
+            let deploy = OptionFuture::from(deploy.map(|program| storm.deploy(program, time)));
+            join3(sleep(time), join_all(faults), deploy).await;
+            storm.wait_until_whole(SETTLED_AFTER).await;
+            self.note("the cluster has settled");
+            storm.has_settled.set(true);
         };
         join(faults, join_all(storm.slots.iter().map(|slot| storm.keep_filled(slot)))).await;
     }
 
     /// Returns the faults that this trial does not leave out (DB-1).
-    fn draw_faults(&self, kinds: &[Disturbance], time: Duration, slots: usize) -> Vec<Fault> {
+    fn draw_faults(&self, time: Duration, kinds: usize, slots: usize) -> Vec<Fault> {
         let first = self.faults_drawn.get();
         let count = (time.as_millis() / MEAN_GAP.as_millis()).max(1) as u64;
         self.faults_drawn.set(first + count);
         let draw = |number| {
             let mut rng = Rng::new(Rng::new(self.trial.seed).next_u64() ^ number);
             let mut index = |length: usize| rng.below(length as u64) as usize;
-            let (kind, length_max) =
-                (kinds[index(kinds.len())], LENGTHS_MAX[index(LENGTHS_MAX.len())]);
+            let (kind, length_max) = (index(kinds), LENGTHS_MAX[index(LENGTHS_MAX.len())]);
             let slot = index(slots);
             let other_slot = (slot + 1 + index(slots - 1)) % slots;
             let (start, length) = (part_of(time, rng.unit()), part_of(length_max, rng.unit()));
@@ -152,7 +185,7 @@ impl SimulatedCluster {
         Slot {
             address: address.split("/p2p/").next().unwrap_or_default().into(),
             identity: self.with(&node, |process| process.identity.clone().into()),
-            program: self.with(&node, |process| process.program.clone()),
+            program: self.with(&node, |process| process.program.clone().into()),
             node: RefCell::new(Some(node)),
             vacant_until: Cell::new(Instant::now()),
             late_by: Cell::new(None),
@@ -161,7 +194,7 @@ impl SimulatedCluster {
 }
 
 impl Storm<'_> {
-    async fn inflict(&self, fault: &Fault) {
+    async fn inflict(&self, kind: Disturbance, fault: &Fault) {
         sleep(fault.start).await;
         let (cluster, slot, length) = (self.cluster, &self.slots[fault.slot], fault.length);
         let (Some(node), other) = (slot.node(), self.slots[fault.other_slot].node()) else {
@@ -169,7 +202,7 @@ impl Storm<'_> {
         };
         let note = |what: String| cluster.note(format!("FAULT {} {what}", cluster.name_of(&node)));
         let alone = std::slice::from_ref(&node);
-        match (fault.kind, other) {
+        match (kind, other) {
             (Disturbance::Kill | Disturbance::Drain | Disturbance::LateStart, None) => {}
             (Disturbance::Kill, _) => {
                 note(format!("is killed, and restarted after {length:?}"));
@@ -177,12 +210,7 @@ impl Storm<'_> {
             }
             (Disturbance::Drain, _) => {
                 note(format!("is drained, and replaced {length:?} after it has stopped"));
-                let (runtime, own) = (node.0.engine.runtime(), node.clone());
-                // Another fault may kill it meanwhile.
-                if runtime.spawn(async move { own.shut_down(PATIENCE).await }).await.is_ok() {
-                    slot.identity.replace(Identity::generate());
-                }
-                self.vacate(slot, &node, length);
+                self.drain(slot, &node, length).await;
             }
             (Disturbance::LateStart, _) => {
                 note(format!("is killed, and restarted while it is cut off for {length:?}"));
@@ -227,6 +255,29 @@ impl Storm<'_> {
         }
     }
 
+    /// Spreads the replacements over `time`. Each waits until the nodes of all slots know each other.
+    async fn deploy(&self, program: &Program, time: Duration) {
+        for slot in &self.slots {
+            sleep(time / (self.slots.len() as u32 + 1)).await;
+            self.wait_until_whole(Duration::ZERO).await;
+            slot.program.replace(program.clone());
+            if let Some(node) = slot.node() {
+                self.cluster
+                    .note(format!("{} is replaced in a deploy", self.cluster.name_of(&node)));
+                self.drain(slot, &node, Duration::ZERO).await;
+            }
+        }
+    }
+
+    async fn drain(&self, slot: &Slot, node: &Node, vacancy: Duration) {
+        let (runtime, own) = (node.0.engine.runtime(), node.clone());
+        // Another fault may kill it meanwhile.
+        if runtime.spawn(async move { own.shut_down(PATIENCE).await }).await.is_ok() {
+            slot.identity.replace(Identity::generate());
+        }
+        self.vacate(slot, node, vacancy);
+    }
+
     /// Ends `node` if it is still in its slot, unless it is the last one of the cluster.
     fn vacate(&self, slot: &Slot, node: &Node, time: Duration) {
         if slot.holds(node) && self.cluster.nodes().len() > 1 {
@@ -251,13 +302,19 @@ impl Storm<'_> {
         }
     }
 
-    /// Starts a node, and runs its program once it has joined. If that fails, the node ends as its process would.
+    /// Starts a node, and runs its program once it has joined. If either fails, the slot stays empty for a moment.
     async fn fill(&self, slot: &Slot) {
         let cluster = self.cluster;
         let others = self.slots.iter().map(|it| &it.address).filter(|it| **it != slot.address);
         let locate = |node: NodeBuilder| node.listen(&slot.address).join(others);
-        let identity = slot.identity.borrow().clone();
-        let node = cluster.launch(identity, locate, &slot.program).await;
+        let (identity, program) = (slot.identity.borrow().clone(), slot.program.borrow().clone());
+        let node = match cluster.launch(identity, locate, &program).await {
+            Ok(node) => node,
+            Err(why) => {
+                cluster.note(format!("a node did not start: {why}"));
+                return slot.vacant_until.set(Instant::now() + RESTART_PAUSE);
+            }
+        };
         cluster.note(format!("{} starts", cluster.name_of(&node)));
         slot.node.replace(Some(node.clone()));
         let late_by = slot.late_by.take();
@@ -267,46 +324,48 @@ impl Storm<'_> {
                 sleep(time).await;
             }
         };
-        let program = async {
+        let main = async {
             let knows_all =
                 || cluster.nodes().iter().all(|it| it.id() == node.id() || knows(&node, it));
             until(|| late_by.is_some() || knows_all()).await;
-            if let Ok(Err(error)) = slot.program.run_on(&node).await {
+            if let Ok(Err(error)) = program.run_on(&node).await {
                 cluster
                     .note(format!("the program of {} has failed: {error}", cluster.name_of(&node)));
-                self.vacate(slot, &node, Duration::from_secs(1));
+                self.vacate(slot, &node, RESTART_PAUSE);
             }
         };
         tokio::select! {
-            _ = join(outage, program) => {}
+            _ = join(outage, main) => {}
             () = until(|| !slot.holds(&node) || node.is_fenced()) => {}
         }
     }
 
-    async fn settle(&self) {
-        let mut whole_since = Instant::now();
-        let has_settled = async || {
-            let nodes = self.cluster.nodes();
-            let stranger_of = |node: &Node| {
-                let other = nodes.iter().find(|it| it.id() != node.id() && !knows(node, it))?;
-                let (name, other) = (self.cluster.name_of(node), self.cluster.name_of(other));
-                Some(format!("the cluster does not settle: {name} does not know {other}"))
-            };
-            let problem = nodes.iter().find_map(stranger_of);
-            if problem.is_some() || nodes.len() < self.slots.len() {
+    /// Waits until all slots have had nodes that know each other for `time`.
+    async fn wait_until_whole(&self, time: Duration) {
+        let (began, mut whole_since) = (Instant::now(), Instant::now());
+        loop {
+            if let Some(problem) = self.problem() {
+                assert!(began.elapsed() < SETTLE_TIMEOUT, "the cluster does not settle: {problem}");
                 whole_since = Instant::now();
+            } else if whole_since.elapsed() >= time {
+                return;
             }
-            let is_settled = whole_since.elapsed() >= SETTLED_AFTER;
-            if !is_settled {
-                sleep(LOOK_INTERVAL).await;
-            }
-            is_settled
-                .then_some(())
-                .ok_or_else(|| problem.unwrap_or_else(|| "nodes keep ending".into()))
+            sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    fn problem(&self) -> Option<String> {
+        let nodes = self.cluster.nodes();
+        let stranger_of = |node: &Node| {
+            let other = nodes.iter().find(|it| it.id() != node.id() && !knows(node, it))?;
+            let (name, other) = (self.cluster.name_of(node), self.cluster.name_of(other));
+            Some(format!("{name} does not know {other}"))
         };
-        eventually(has_settled).await;
-        self.cluster.note("the cluster has settled");
-        self.has_settled.set(true);
+        let lacks_a_node = nodes.len() < self.slots.len();
+        nodes
+            .iter()
+            .find_map(stranger_of)
+            .or_else(|| lacks_a_node.then(|| "nodes keep ending".into()))
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod blocking;
 mod cluster;
+mod counts;
 mod disturbances;
 mod timeline;
 mod trial;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 pub use self::cluster::{Outage, SimulatedCluster};
+use self::counts::Counts;
 pub use self::disturbances::Disturbance;
 use self::trial::{Launcher, Report, Trial};
 use super::Schedule;
@@ -138,11 +140,13 @@ impl Simulation {
         assert!(!seeds.is_empty(), "the range of seeds {seeds:?} is empty");
         let repeated = seeds.start..seeds.start.saturating_add(self.repeated);
         let (left, found) = (Mutex::new(seeds), Mutex::new(Vec::new()));
+        let counts = Mutex::new(Counts::default());
         let next_seed = || left.lock().next().filter(|_| found.lock().is_empty());
         let work = || {
             while let Some(seed) = next_seed() {
                 let run = || launcher.run(&Trial { seed, left_out: Vec::new() });
                 let first = run();
+                counts.lock().add(&first.reached);
                 if !first.has_passed || repeated.contains(&seed) {
                     let second = run();
                     if !first.has_passed || first.digest != second.digest {
@@ -157,17 +161,22 @@ impl Simulation {
             }
             work();
         });
+        counts.into_inner().print();
         found.into_inner().into_iter().min_by_key(|(seed, ..)| *seed)
     }
 }
 
-/// Leaves out each fault without which the test still fails, beginning with the last.
+/// Leaves out each fault without which the test still fails in the same place, beginning with the last.
 fn shrink(launcher: &Launcher, seed: u64, mut report: Report) -> FailedSeed {
     let (faults, mut trial) = (report.faults, Trial { seed, left_out: Vec::new() });
     for fault in (0..faults).rev() {
         trial.left_out.push(fault);
         match launcher.run(&trial) {
-            smaller if !smaller.has_passed => report = smaller,
+            smaller
+                if !smaller.has_passed && smaller.place_of_panic() == report.place_of_panic() =>
+            {
+                report = smaller;
+            }
             _ => drop(trial.left_out.pop()),
         }
     }

@@ -1,5 +1,6 @@
 //! Prints what happens in a run: the faults, the notes of the test, and the logs of all nodes.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -15,12 +16,19 @@ use super::world::World;
 
 /// The variable that chooses which logs are shown.
 const LEVEL_VARIABLE: &str = "MOBULA_TIMELINE";
+/// The variable that asks how many seeds have reached each log statement.
+const COUNTS_VARIABLE: &str = "MOBULA_COUNTS";
+
+/// The first message of each log statement that was reached, by its file and line.
+pub(super) type Reached = BTreeMap<String, String>;
 
 pub(super) struct Timeline {
     world: Arc<World>,
     level: LevelFilter,
     /// A hash of the notes.
     digest: Mutex<DefaultHasher>,
+    /// `None` unless counts were asked for.
+    reached: Option<Mutex<Reached>>,
 }
 
 impl Timeline {
@@ -30,7 +38,8 @@ impl Timeline {
                 panic!("{LEVEL_VARIABLE} is {text:?}: write `warn`, `info` or `debug`")
             })
         });
-        Self { world, level, digest: Mutex::default() }
+        let reached = std::env::var_os(COUNTS_VARIABLE).map(|_| Mutex::default());
+        Self { world, level, digest: Mutex::default(), reached }
     }
 
     pub(super) fn note(&self, text: &str) {
@@ -43,6 +52,14 @@ impl Timeline {
         self.digest.lock().finish() ^ self.world.network.digest()
     }
 
+    pub(super) fn reached(&self) -> Reached {
+        self.reached.as_ref().map(|reached| reached.lock().clone()).unwrap_or_default()
+    }
+
+    fn level_max(&self) -> LevelFilter {
+        if self.reached.is_some() { self.level.max(LevelFilter::DEBUG) } else { self.level }
+    }
+
     #[expect(clippy::print_stderr, reason = "the process of the test reads this")]
     fn print(&self, text: &str) {
         let machine = Handle::try_current().ok().and_then(|it| self.world.machine_of(&it));
@@ -53,23 +70,31 @@ impl Timeline {
 
 impl Subscriber for Timeline {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() <= self.level
+        metadata.is_event() && *metadata.level() <= self.level_max()
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(self.level)
+        Some(self.level_max())
     }
 
     fn event(&self, event: &Event<'_>) {
-        let mut line = event.metadata().level().to_string();
+        let (metadata, mut message, mut fields) = (event.metadata(), String::new(), String::new());
         event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
             // Writing to a string cannot fail.
             let _ = match field.name() {
-                "message" => write!(line, " {value:?}"),
-                name => write!(line, " {name}={value:?}"),
+                "message" => write!(message, " {value:?}"),
+                name => write!(fields, " {name}={value:?}"),
             };
         });
-        self.print(&line);
+        let level = *metadata.level();
+        if level <= self.level {
+            self.print(&format!("{level}{message}{fields}"));
+        }
+        if let Some(reached) = &self.reached {
+            let place =
+                format!("{}:{}", metadata.file().unwrap_or(""), metadata.line().unwrap_or(0));
+            reached.lock().entry(place).or_insert_with(|| format!("{level}{message}"));
+        }
     }
 
     // No span is enabled, so the rest is never called.

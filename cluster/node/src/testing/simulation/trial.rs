@@ -12,13 +12,14 @@ use std::thread;
 use std::time::Duration;
 
 use super::cluster::SimulatedCluster;
-use super::timeline::Timeline;
+use super::timeline::{Reached, Timeline};
 use super::world::World;
 use crate::testing::PATIENCE;
 
 /// The variable that tells a process its trial: the seed, and then the numbers of the faults to leave out.
 const TRIAL_VARIABLE: &str = "MOBULA_SIMULATION_TRIAL";
-/// The lines around the timeline. The second continues with the digest and the number of faults.
+/// The lines around the timeline. The second continues with the digest and the number of faults, and is followed by a
+/// line for each log statement that was counted.
 const BEGIN: &str = "the simulation begins\n";
 const END: &str = "the simulation ends: ";
 
@@ -37,11 +38,19 @@ pub(super) struct Report {
     pub(super) digest: u64,
     /// The number of faults that the seed has, with those that were left out.
     pub(super) faults: u64,
+    pub(super) reached: Reached,
 }
 
 /// Starts the processes of the test that has created it.
 pub(super) struct Launcher {
     arguments: Vec<String>,
+}
+
+impl Report {
+    /// Returns the place in the source of the last panic, which tells one failure from another.
+    pub(super) fn place_of_panic(&self) -> Option<&str> {
+        self.timeline.rsplit_once(" panicked at ")?.1.lines().next()
+    }
 }
 
 impl Launcher {
@@ -66,6 +75,7 @@ impl Launcher {
         };
         // A process that crashes has no last line.
         let (timeline, end) = output.rsplit_once(END).unwrap_or((output, ""));
+        let counted = end.lines().skip(1).filter_map(|line| line.split_once('\t'));
         let mut numbers = end.split_whitespace().map(|word| word.parse().unwrap_or(0));
         let (digest, faults) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
         Report {
@@ -73,6 +83,7 @@ impl Launcher {
             timeline: timeline.into(),
             digest,
             faults,
+            reached: counted.map(|(place, message)| (place.into(), message.into())).collect(),
         }
     }
 
@@ -144,6 +155,9 @@ impl Trial {
             eprintln!("the test has not ended within {limit:?}: see `Simulation::time_limit`");
         }
         eprintln!("{END}{} {}", timeline.digest(), cluster.faults_drawn());
+        for (place, message) in timeline.reached() {
+            eprintln!("{place}\t{}", message.lines().next().unwrap_or_default());
+        }
         std::process::exit(i32::from(!matches!(ended, Ok(true))))
     }
 }
