@@ -75,7 +75,7 @@ fn children_lose_no_message_when_nodes_stall_during_drains() {
         let child = || Log::spec(String::new()).anywhere();
         let tree = CHILDREN.iter().fold(tree, |tree, id| tree.child(*id, child()));
         let program = Program::new(|node| node.host::<Log>()).with_tree(tree);
-        let hosts = add_nodes(cluster, 3, &program).await;
+        let hosts = add_nodes(cluster, 3 + cluster.random_below(2) as usize, &program).await;
         let client = cluster.add(&Program::new(|node| node)).await;
         let mut logs = Vec::<ActorRef<LogMsg>>::new();
         for id in CHILDREN {

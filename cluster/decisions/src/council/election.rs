@@ -115,7 +115,9 @@ impl<N: Copy + Ord + Debug> Council<N> {
         closed: bool,
         out: &mut Vec<Output<N>>,
     ) {
-        self.heard = self.heard.max(promised);
+        // If that vote has gone to another candidate, neither may ever get a majority in this term.
+        let is_split = matches!(self.role, Role::Candidate { .. }) && promised == self.promised.0;
+        self.heard = self.heard.max(promised.saturating_add(is_split.into()));
         if closed && !self.rules() {
             self.charter.closed = true;
             return self.leave();
@@ -155,5 +157,54 @@ impl<N: Copy + Ord + Debug> Council<N> {
         }
         self.spread(now, out);
         self.count(now, out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::council::Input;
+    use crate::machine::Machine;
+
+    /// Gives a member an input, and delivers all that follows from it between the members that are `connected`.
+    fn step(
+        all: &mut [Council<usize>],
+        now: Time,
+        first: (usize, Input<usize>),
+        connected: &[usize],
+    ) {
+        let mut inputs = vec![first];
+        while let Some((member, input)) = inputs.pop() {
+            let mut out = Vec::new();
+            all[member].handle(now, input, &mut out);
+            for output in out {
+                if let Output::Send(to, message) = output
+                    && connected.contains(&to)
+                {
+                    inputs.push((to, Input::Said(member, message)));
+                }
+            }
+        }
+    }
+
+    /// CO-4.
+    #[test]
+    fn two_members_that_have_each_voted_for_themselves_elect_one_of_them() {
+        let mut all = [Council::found(0, 0), Council::join(1, 1), Council::join(2, 2)];
+        let mut now = Time(1);
+        step(&mut all, now, (0, Input::Eligible(vec![1, 2])), &[0, 1, 2]);
+        for member in [1, 2] {
+            step(&mut all, now, (member, Input::Gone(0)), &[]);
+        }
+        for round in 0..200 {
+            now = now.after(Duration::from_millis(50));
+            let connected: &[usize] = if round < 100 { &[] } else { &[1, 2] };
+            for member in [1, 2] {
+                step(&mut all, now, (member, Input::Tick), connected);
+            }
+        }
+        assert_eq!(all[1..].iter().filter(|member| member.term().is_some()).count(), 1);
     }
 }
