@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Plants bugs in a copy of the workspace, one at a time, and checks whether the tests find them.
 
-    python3 tests/mutants/check.py supervision|simulation [name ...]
+    python3 tests/mutants/check.py supervision|simulation|nodes [name ...]
 
 Prints one line per bug, and exits with 1 if the tests miss one. It is an error (2) if a bug no
 longer fits the code, or if the tests fail before a bug is planted. `CARGO` names another cargo."""
@@ -23,17 +23,19 @@ from types import ModuleType
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 # The modules beside this one that list bugs and the tests that should find them.
-SUITES = ("supervision", "simulation")
+SUITES = ("supervision", "simulation", "nodes")
 
 # Each bug is compiled and run only once.
 FAST_BUILD = {"CARGO_INCREMENTAL": "1", "CARGO_PROFILE_TEST_DEBUG": "0",
               "CARGO_PROFILE_DEV_DEBUG": "0"}
+# How many seeds one run of a simulation of whole nodes has.
+SEEDS_PER_RUN = 50
 
 
 def cargo_test(copy: Path, suite: ModuleType, *more: str, seed: int = 1) -> subprocess.Popen[str]:
     environment = {**os.environ, "CARGO_TARGET_DIR": str(TARGET), **FAST_BUILD,
-                   "MOBULA_SIM_SEED": str(seed)}
-    command = [os.environ.get("CARGO", "cargo"), "test", "--offline", *suite.TESTS, *more]
+                   "MOBULA_SIM_SEED": str(seed), "MOBULA_SEEDS": f"{seed}..{seed + SEEDS_PER_RUN}"}
+    command = [os.environ.get("CARGO", "cargo"), "test", "--offline", *more, *suite.TESTS]
     return subprocess.Popen(command, cwd=copy, env=environment, text=True, start_new_session=True,
                             stderr=subprocess.STDOUT, stdout=subprocess.PIPE)
 

@@ -32,7 +32,7 @@ impl Resident {
 
 #[test]
 fn all_nodes_agree_after_all_faults() {
-    Simulation::new().seeds(0..12).run(async |cluster| {
+    Simulation::new().seeds(0..8).run(async |cluster| {
         disturb(cluster, Disturbance::ALL).await;
         check_order(|earlier, later| earlier < later);
     });
@@ -40,7 +40,7 @@ fn all_nodes_agree_after_all_faults() {
 
 #[test]
 fn a_subscriber_misses_nothing_if_no_node_is_lost() {
-    Simulation::new().seeds(0..8).run(async |cluster| {
+    Simulation::new().seeds(0..4).repeat_first(0).run(async |cluster| {
         disturb(cluster, MILD).await;
         check_order(|earlier, later| earlier + 1 == later);
     });

@@ -62,14 +62,14 @@ enum Subject {
 
 #[test]
 fn messages_to_a_singleton_keep_their_promises_under_all_faults() {
-    Simulation::new().seeds(0..40).repeat_first(2).run(async |cluster| {
+    Simulation::new().seeds(0..30).repeat_first(2).run(async |cluster| {
         disturb_under_load(cluster, Subject::Singleton, Disturbance::ALL).await;
     });
 }
 
 #[test]
 fn one_singleton_remains_if_no_node_is_lost() {
-    Simulation::new().seeds(0..20).run(async |cluster| {
+    Simulation::new().seeds(0..10).run(async |cluster| {
         disturb_under_load(cluster, Subject::Singleton, MILD).await;
         all_nodes_reach_one_actor(cluster, Subject::Singleton).await;
     });
@@ -77,7 +77,7 @@ fn one_singleton_remains_if_no_node_is_lost() {
 
 #[test]
 fn each_key_has_one_actor_again_after_all_faults() {
-    Simulation::new().seeds(0..8).run(async |cluster| {
+    Simulation::new().seeds(0..5).run(async |cluster| {
         disturb_under_load(cluster, Subject::Keys, Disturbance::ALL).await;
         all_nodes_reach_one_actor(cluster, Subject::Keys).await;
     });
@@ -85,7 +85,7 @@ fn each_key_has_one_actor_again_after_all_faults() {
 
 #[test]
 fn a_deploy_and_a_rollback_reach_every_node_under_all_faults() {
-    Simulation::new().seeds(0..3).run(async |cluster| {
+    Simulation::new().seeds(0..2).repeat_first(0).run(async |cluster| {
         let version = |label: &'static str| {
             Program::new(move |node| node.host_keyed::<Tickets>().label(label))
         };

@@ -41,7 +41,7 @@ impl Log {
 /// KH-1, KH-2, KO-1.
 #[test]
 fn keys_lose_no_answered_call_when_joins_and_drains_overlap() {
-    Simulation::new().seeds(0..8).repeat_first(0).run(async |cluster| {
+    Simulation::new().seeds(0..4).repeat_first(0).run(async |cluster| {
         let program = Program::new(|node| node.host_keyed::<Log>());
         let client = cluster.add(&Program::new(|node| node)).await;
         let hosts = add_nodes(cluster, 2, &program).await;

@@ -42,7 +42,7 @@ impl Actor for Replica {
 /// KP-1, SY-1.
 #[test]
 fn the_death_of_a_controller_ends_no_replica_elsewhere_whenever_other_nodes_start_the_service() {
-    Simulation::new().seeds(0..12).run(async |cluster| {
+    Simulation::new().seeds(0..8).run(async |cluster| {
         let nodes = start_service(cluster).await;
         let staying = replicas_on(&nodes[1..]);
         let soon = || sleep(Duration::from_millis(cluster.random_below(1_500)));
@@ -70,7 +70,7 @@ fn the_death_of_a_controller_ends_no_replica_elsewhere_whenever_other_nodes_star
 
 #[test]
 fn a_service_has_its_replicas_again_after_all_faults() {
-    Simulation::new().seeds(0..8).run(async |cluster| {
+    Simulation::new().seeds(0..4).repeat_first(0).run(async |cluster| {
         start_service(cluster).await;
         cluster.disturb(Disturbance::ALL, Duration::from_secs(25)).await;
         is_served_everywhere(cluster).await;

@@ -1,0 +1,70 @@
+"""Races between nodes that were once real, for the seeds of simulated clusters to find."""
+
+from collections.abc import Sequence
+
+NODE = "cluster/node/src/"
+
+# None of these tests is a script of one of the races.
+TESTS: list[str] = [
+    "--release",
+    "--config=profile.release.codegen-units=16",
+    "--package=mobula",
+    "--package=mobula-serve",
+    "--features=mobula/keyed,mobula/simulation,mobula-serve/simulation",
+    "--test=simulation",
+    "--test=serve",
+    "--",
+    "planned_changes::",
+    "all_nodes_agree",
+    "the_death_of_a_controller",
+]
+# A bug must be found within 1,000 seeds.
+FIRST_SEEDS: Sequence[int] = range(0, 1_000, 50)
+# For one run of the tests, without the build.
+SECONDS_MAX: int = 600
+
+# Each bug: its name, the file, the original text, and the text that replaces it.
+MUTANTS: list[tuple[str, str, str, str]] = [
+    (
+        "slow_election_not_awaited",
+        NODE + "routing/successors.rs",
+        "|| self.is_handed_over(actor)",
+        "|| (self.is_handed_over(actor) && false)",
+    ),
+    (
+        "slow_sender_not_awaited",
+        NODE + "hosting/forwarding.rs",
+        "const SENDERS_TIMEOUT: Duration = Duration::from_secs(5);",
+        "const SENDERS_TIMEOUT: Duration = Duration::from_millis(500);",
+    ),
+    (
+        "slow_host_not_awaited",
+        NODE + "trees/orphans.rs",
+        "const SLOW_HOST_TIMEOUT: Duration = Duration::from_secs(10);",
+        "const SLOW_HOST_TIMEOUT: Duration = FOUND_WITHIN;",
+    ),
+    (
+        "newcomer_ends_healthy_replicas",
+        "features/serve/src/control/standby.rs",
+        "spec.clone(), self.follower.record.is_none())",
+        "spec.clone(), false)",
+    ),
+    (
+        "overtaken_claim_of_shards_counts",
+        "features/keyed/src/takeover.rs",
+        "replica.promised != promised ||",
+        "(replica.promised != promised && false) ||",
+    ),
+    (
+        "receiver_of_topics_counts_as_ended",
+        NODE + "routing/routes.rs",
+        "control.id() != actor",
+        "(control.id() != actor && false)",
+    ),
+    (
+        "split_vote_is_repeated",
+        "cluster/decisions/src/council/election.rs",
+        "saturating_add(is_split.into())",
+        "saturating_add((is_split && false).into())",
+    ),
+]
