@@ -63,7 +63,8 @@ async fn transfers_keep_the_total(cluster: &SimulatedCluster, has_ids: bool) {
 
 fn main() {
     let has_ids = std::env::args().any(|argument| argument == "--mended");
-    let test = async |cluster: &SimulatedCluster| transfers_keep_the_total(cluster, has_ids).await;
+    let test =
+        async move |cluster: &SimulatedCluster| transfers_keep_the_total(cluster, has_ids).await;
     match Simulation::new().find_failure(test) {
         Some(failure) => println!("{failure}"),
         None => println!("all seeds have passed"),

@@ -165,7 +165,7 @@ impl Actor for Model {
     }
 }
 
-fn simulate(test: impl AsyncFnOnce(&SimulatedCluster) + Send) {
+fn simulate(test: impl AsyncFnOnce(&SimulatedCluster) + Send + 'static) {
     Simulation::new().seeds(0..4).repeat_first(0).run(test);
 }
 

@@ -102,6 +102,22 @@ fn a_deploy_and_a_rollback_reach_every_node_under_all_faults() {
     });
 }
 
+#[test]
+#[should_panic(expected = "the program runs without a connection")]
+fn a_host_of_keys_that_starts_late_is_really_cut_off() {
+    Simulation::new().seeds(0..4).run(async |cluster| {
+        let founded = Instant::now();
+        let program = Subject::Keys.program().then(move |node| async move {
+            let is_late = founded.elapsed() > TIME_FOR_COPIES && node.connections().is_empty();
+            assert!(!is_late, "the program runs without a connection");
+            Ok(())
+        });
+        add_nodes(cluster, 3, &program).await;
+        sleep(TIME_FOR_COPIES).await;
+        cluster.disturb(&[Disturbance::LateStart], Duration::from_secs(15)).await;
+    });
+}
+
 /// This is a known fault. Once it is mended, this test fails, and the singleton can face this kind too.
 #[test]
 fn a_node_that_starts_late_still_makes_a_second_singleton() {

@@ -29,7 +29,7 @@ impl Notebook {
     }
 }
 
-fn simulate(test: impl AsyncFnOnce(&SimulatedCluster) + Send) {
+fn simulate(test: impl AsyncFnOnce(&SimulatedCluster) + Send + 'static) {
     Simulation::new().seeds(0..4).run(test);
 }
 

@@ -45,6 +45,41 @@ fn a_test_that_is_not_repeatable_is_reported() {
     Simulation::new().seeds(0..1).run(async |cluster| cluster.note(std::process::id()));
 }
 
+#[test]
+#[should_panic(expected = "two runs of seed")]
+fn a_log_that_is_not_repeatable_is_reported() {
+    Simulation::new().seeds(0..1).run(async |_| tracing::info!(process = std::process::id()));
+}
+
+#[test]
+#[should_panic(expected = "a broken invariant")]
+fn a_panic_in_a_task_fails_the_run() {
+    Simulation::new().seeds(0..1).run(async |_| panic_in_a_task().await);
+}
+
+#[test]
+fn panics_can_be_tolerated() {
+    Simulation::new().seeds(0..1).tolerate_panics().run(async |_| panic_in_a_task().await);
+}
+
+async fn panic_in_a_task() {
+    assert!(tokio::spawn(async { panic!("a broken invariant") }).await.is_err());
+}
+
+#[test]
+#[should_panic(expected = "its program does not start")]
+fn a_deploy_fails_if_the_new_program_does() {
+    Simulation::new().seeds(0..1).run(async |cluster| {
+        let old = Program::new(|node| node);
+        add_nodes(cluster, 2, &old).await;
+        let new = old.then(async |_| {
+            sleep(Duration::from_secs(30)).await;
+            Err("it lacks a setting".into())
+        });
+        cluster.disturb_deploy(&[Disturbance::ClockJump], Duration::from_secs(5), &new).await;
+    });
+}
+
 /// DB-1.
 #[test]
 fn a_failure_keeps_only_the_faults_that_it_needs() {

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use crate::error::{JournalError, Result};
 use crate::journal::Journal;
+use crate::store::sqlite::Sqlite;
 use crate::store::{Batch, Row, Statement, Store, Written};
 
 /// The longest delay of a slow journal, for a request and again for its answer.
@@ -44,7 +45,7 @@ pub struct UnreliableJournal {
 
 /// Passes requests on to a store, as far as the present faults let it.
 struct Disturbed {
-    store: Arc<dyn Store>,
+    store: Sqlite,
     /// By a random number, which also decides the nodes that a fault hits.
     faults: Mutex<BTreeMap<u64, Fault>>,
 }
@@ -69,10 +70,10 @@ impl UnreliableJournal {
     /// # Errors
     /// Fails if there is not enough memory.
     pub async fn new() -> Result<Self> {
-        let mut journal = Journal::memory().await?;
-        let store = Arc::new(Disturbed { store: journal.store, faults: Mutex::default() });
-        journal.store = store.clone();
-        Ok(Self { journal, store })
+        let mut store = Sqlite::memory()?;
+        store.takes_turns = false;
+        let store = Arc::new(Disturbed { store, faults: Mutex::default() });
+        Ok(Self { journal: Journal::create_in(store.clone()).await?, store })
     }
 
     /// Returns the journal for a node.

@@ -23,6 +23,9 @@ use tokio::sync::mpsc::UnboundedSender;
 pub(crate) use self::dialer::start;
 use self::socket::Packet;
 
+/// No simulation lasts this long, and adding it to a time cannot overflow.
+const LATENCY_MAX: Duration = Duration::from_hours(1_000_000);
+
 /// The network of all nodes of a simulation. Clones share it.
 ///
 /// Internals: no promise of stability.
@@ -127,8 +130,7 @@ impl MemoryNetwork {
                 latency = latency.saturating_add(delay);
             }
         }
-        let now = Instant::now();
-        let due = now.checked_add(latency).unwrap_or(now).max(earliest);
+        let due = (Instant::now() + latency.min(LATENCY_MAX)).max(earliest);
         (due, parcel.from, parcel.to).hash(&mut state.digest);
         parcel.packet.add_to(&mut state.digest);
         let number = state.sent;

@@ -41,7 +41,11 @@ impl Journal {
     /// # Errors
     /// Fails if there is not enough memory.
     pub async fn memory() -> Result<Self> {
-        Self::options().attach(Arc::new(Sqlite::memory()?), Sealer::default(), None).await
+        Self::create_in(Arc::new(Sqlite::memory()?)).await
+    }
+
+    pub(crate) async fn create_in(store: Arc<dyn Store>) -> Result<Self> {
+        Self::options().attach(store, Sealer::default(), None).await
     }
 
     /// Brings the journal to the format of this version, and returns the format that it had. A node

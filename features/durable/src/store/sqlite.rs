@@ -32,6 +32,8 @@ pub(crate) struct Sqlite {
     /// A connection of its own, so that reads do not wait for a commit.
     reader: Arc<SharedConnection>,
     risk: Option<&'static str>,
+    /// Off for a journal that simulated nodes share, since a paused one would keep its turn.
+    pub(crate) takes_turns: bool,
 }
 
 struct SharedConnection {
@@ -59,7 +61,7 @@ impl Sqlite {
             "the journal is on FUSE or 9p, where SQLite may lose or damage data: use a local disk",
         );
         risk.inspect(|risk| tracing::warn!(target: "mobula::durable", "{risk}"));
-        Ok(Self { writer: connect()?, reader: connect()?, name, risk })
+        Ok(Self { writer: connect()?, reader: connect()?, name, risk, takes_turns: true })
     }
 
     pub(crate) fn memory() -> Result<Self> {
@@ -67,7 +69,7 @@ impl Sqlite {
         let writer = Connection::open_in_memory()
             .and_then(configure)
             .map_err(|error| failed(&name, error))?;
-        Ok(Self { name, reader: writer.clone(), writer, risk: None })
+        Ok(Self { name, reader: writer.clone(), writer, risk: None, takes_turns: true })
     }
 
     async fn on<T: Send + 'static>(
@@ -75,7 +77,9 @@ impl Sqlite {
         shared: &Arc<SharedConnection>,
         work: impl FnOnce(&mut Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (shared, turn) = (shared.clone(), shared.turn.clone().lock_owned().await);
+        let shared = shared.clone();
+        let turn =
+            if self.takes_turns { Some(shared.turn.clone().lock_owned().await) } else { None };
         let done = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             work(&mut shared.connection.lock())

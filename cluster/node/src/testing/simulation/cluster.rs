@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mobula_actors::id::PeerKey;
 use mobula_net::{ClusterKey, Effect, Trouble};
 
 use super::timeline::Timeline;
@@ -18,7 +19,9 @@ use crate::testing::hosts::Lasting;
 
 /// The cluster of a [`Simulation`](super::Simulation). It has all methods of [`Cluster`], and further faults.
 ///
-/// Each node offers 8 cores and 32 GiB, unless its program states a capacity.
+/// Each node offers 8 cores and 32 GiB, unless its program states a capacity. Only nodes from [`add`](Cluster::add) have
+/// a machine of their own. Others, such as a client from [`member`](Cluster::member), run on that of the test, and
+/// [`disturb`](Self::disturb) spares them.
 pub struct SimulatedCluster {
     cluster: Cluster,
     world: Arc<World>,
@@ -64,17 +67,17 @@ impl SimulatedCluster {
     /// Lets nothing pass between `side` and the other nodes. Unlike [`partition`](Cluster::partition), this closes
     /// no connection, so the nodes notice it only by their heartbeats.
     pub fn silence(&self, side: &[Node]) -> Outage {
-        self.cause(side, Effect::Silence)
+        self.cause(keys_of(side), Effect::Silence)
     }
 
     /// Lets nothing pass from `side` to the other nodes, while it still hears them.
     pub fn mute(&self, side: &[Node]) -> Outage {
-        self.cause(side, Effect::Mute)
+        self.cause(keys_of(side), Effect::Mute)
     }
 
     /// Delays everything between `side` and the other nodes by this time in each direction.
     pub fn slow_down(&self, side: &[Node], delay: Duration) -> Outage {
-        self.cause(side, Effect::Delay(delay))
+        self.cause(keys_of(side), Effect::Delay(delay))
     }
 
     /// Breaks the connection between two nodes, which loses what is on its way. They connect again by themselves.
@@ -87,8 +90,11 @@ impl SimulatedCluster {
     }
 
     /// Moves the wall clock of a node by so many seconds, forward or back. Timers and `Instant` do not follow it.
+    ///
+    /// # Panics
+    /// Panics unless the node is one of [`nodes`](Cluster::nodes).
     pub fn shift_clock(&self, node: &Node, seconds: i64) {
-        if let Some(machine) = self.world.machine_of(node.0.engine.runtime()) {
+        if let Some(machine) = self.world.machine_of(&self.with(node, |it| it.host.runtime())) {
             machine.clock_error_ms.fetch_add(seconds.saturating_mul(1_000), Ordering::Relaxed);
         }
     }
@@ -109,10 +115,14 @@ impl SimulatedCluster {
         node.id().map_or_else(|| name.into(), |id| format!("{name} ({})", id.key))
     }
 
-    fn cause(&self, side: &[Node], effect: Effect) -> Outage {
-        let side = side.iter().filter_map(Node::id).map(|id| id.key).collect();
+    pub(super) fn cause(&self, side: impl IntoIterator<Item = PeerKey>, effect: Effect) -> Outage {
+        let side = side.into_iter().collect();
         Outage(Box::new(self.world.network.cause(Trouble { side, effect })))
     }
+}
+
+fn keys_of(nodes: &[Node]) -> impl Iterator<Item = PeerKey> {
+    nodes.iter().filter_map(Node::id).map(|id| id.key)
 }
 
 impl Deref for SimulatedCluster {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{OptionFuture, join, join_all, join3};
 use mobula_decisions::machine::Rng;
-use mobula_net::Identity;
+use mobula_net::{Effect, Identity};
 use tokio::time::sleep;
 
 use super::cluster::SimulatedCluster;
@@ -84,8 +84,10 @@ struct Slot {
     node: RefCell<Option<Node>>,
     /// The time before which no node starts here.
     vacant_until: Cell<Instant>,
-    /// For how long the next node is cut off.
-    late_by: Cell<Option<Duration>>,
+    /// A node that starts before this time is cut off, and does not wait for the others.
+    late_until: Cell<Instant>,
+    /// Whether the program of the node has run to its end.
+    is_ready: Cell<bool>,
 }
 
 /// One call of `disturb`.
@@ -118,7 +120,7 @@ impl SimulatedCluster {
     /// or whose program fails, is restarted with the same key, address and program.
     ///
     /// # Panics
-    /// Panics if there are no kinds or fewer than two nodes, or if the nodes do not all find each other within
+    /// Panics if there are no kinds or fewer than two nodes, or if the nodes have not all run their program and found each other within
     /// five minutes after the last fault.
     pub async fn disturb(&self, kinds: &[Disturbance], time: Duration) {
         self.run_storm(kinds, time, None).await;
@@ -188,7 +190,8 @@ impl SimulatedCluster {
             program: self.with(&node, |process| process.program.clone().into()),
             node: RefCell::new(Some(node)),
             vacant_until: Cell::new(Instant::now()),
-            late_by: Cell::new(None),
+            late_until: Cell::new(Instant::now()),
+            is_ready: Cell::new(true),
         }
     }
 }
@@ -197,7 +200,8 @@ impl Storm<'_> {
     async fn inflict(&self, kind: Disturbance, fault: &Fault) {
         sleep(fault.start).await;
         let (cluster, slot, length) = (self.cluster, &self.slots[fault.slot], fault.length);
-        let (Some(node), other) = (slot.node(), self.slots[fault.other_slot].node()) else {
+        let (Some(node), other) = (self.node_in(slot), self.node_in(&self.slots[fault.other_slot]))
+        else {
             return;
         };
         let note = |what: String| cluster.note(format!("FAULT {} {what}", cluster.name_of(&node)));
@@ -214,7 +218,9 @@ impl Storm<'_> {
             }
             (Disturbance::LateStart, _) => {
                 note(format!("is killed, and restarted while it is cut off for {length:?}"));
-                slot.late_by.set(Some(length));
+                let key = slot.identity.borrow().peer_key();
+                let _silence = cluster.cause([key], Effect::Silence);
+                slot.late_until.set(Instant::now() + length);
                 self.vacate(slot, &node, Duration::ZERO);
                 sleep(length).await;
             }
@@ -261,7 +267,7 @@ impl Storm<'_> {
             sleep(time / (self.slots.len() as u32 + 1)).await;
             self.wait_until_whole(Duration::ZERO).await;
             slot.program.replace(program.clone());
-            if let Some(node) = slot.node() {
+            if let Some(node) = self.node_in(slot) {
                 self.cluster
                     .note(format!("{} is replaced in a deploy", self.cluster.name_of(&node)));
                 self.drain(slot, &node, Duration::ZERO).await;
@@ -280,21 +286,27 @@ impl Storm<'_> {
 
     /// Ends `node` if it is still in its slot, unless it is the last one of the cluster.
     fn vacate(&self, slot: &Slot, node: &Node, time: Duration) {
-        if slot.holds(node) && self.cluster.nodes().len() > 1 {
+        if self.node_in(slot).is_some() && slot.holds(node) && self.cluster.nodes().len() > 1 {
             slot.node.take();
             slot.vacant_until.set(Instant::now() + time);
             self.cluster.kill(node);
         }
     }
 
+    /// Returns the node in a slot, unless the test has ended it.
+    fn node_in(&self, slot: &Slot) -> Option<Node> {
+        self.cluster.nodes().into_iter().find(|node| slot.holds(node))
+    }
+
     async fn keep_filled(&self, slot: &Slot) {
         while !self.has_settled.get() {
-            match slot.node() {
+            match self.node_in(slot) {
                 Some(node) if node.is_fenced() || slot.has_new_key(&node) => {
                     let name = self.cluster.name_of(&node);
                     self.cluster.note(format!("{name} is out of the cluster, and is restarted"));
                     self.vacate(slot, &node, Duration::ZERO);
                 }
+                Some(node) if !slot.is_ready.get() => self.vacate(slot, &node, RESTART_PAUSE),
                 None if Instant::now() >= slot.vacant_until.get() => self.fill(slot).await,
                 _ => {}
             }
@@ -302,12 +314,14 @@ impl Storm<'_> {
         }
     }
 
-    /// Starts a node, and runs its program once it has joined. If either fails, the slot stays empty for a moment.
+    /// Starts a node, and runs its program once it has joined.
     async fn fill(&self, slot: &Slot) {
         let cluster = self.cluster;
         let others = self.slots.iter().map(|it| &it.address).filter(|it| **it != slot.address);
         let locate = |node: NodeBuilder| node.listen(&slot.address).join(others);
         let (identity, program) = (slot.identity.borrow().clone(), slot.program.borrow().clone());
+        let is_late = Instant::now() < slot.late_until.get();
+        slot.is_ready.set(false);
         let node = match cluster.launch(identity, locate, &program).await {
             Ok(node) => node,
             Err(why) => {
@@ -315,28 +329,21 @@ impl Storm<'_> {
                 return slot.vacant_until.set(Instant::now() + RESTART_PAUSE);
             }
         };
-        cluster.note(format!("{} starts", cluster.name_of(&node)));
+        let name = cluster.name_of(&node);
+        cluster.note(format!("{name} starts"));
         slot.node.replace(Some(node.clone()));
-        let late_by = slot.late_by.take();
-        let outage = async {
-            if let Some(time) = late_by {
-                let _silence = cluster.silence(std::slice::from_ref(&node));
-                sleep(time).await;
-            }
-        };
         let main = async {
             let knows_all =
                 || cluster.nodes().iter().all(|it| it.id() == node.id() || knows(&node, it));
-            until(|| late_by.is_some() || knows_all()).await;
-            if let Ok(Err(error)) = program.run_on(&node).await {
-                cluster
-                    .note(format!("the program of {} has failed: {error}", cluster.name_of(&node)));
-                self.vacate(slot, &node, RESTART_PAUSE);
+            until(|| is_late || knows_all()).await;
+            match program.run_on(&node).await.map_err(Into::into).flatten() {
+                Ok(()) => slot.is_ready.set(true),
+                Err(error) => cluster.note(format!("the program of {name} has failed: {error}")),
             }
         };
         tokio::select! {
-            _ = join(outage, main) => {}
-            () = until(|| !slot.holds(&node) || node.is_fenced()) => {}
+            () = main => {}
+            () = until(|| self.node_in(slot).is_none() || node.is_fenced()) => {}
         }
     }
 
@@ -361,26 +368,21 @@ impl Storm<'_> {
             let (name, other) = (self.cluster.name_of(node), self.cluster.name_of(other));
             Some(format!("{name} does not know {other}"))
         };
-        let lacks_a_node = nodes.len() < self.slots.len();
-        nodes
-            .iter()
-            .find_map(stranger_of)
-            .or_else(|| lacks_a_node.then(|| "nodes keep ending".into()))
+        let is_ready = |slot| self.node_in(slot).is_some() && slot.is_ready.get();
+        let unready = "a node or its program does not start, or keeps ending";
+        let unready = (!self.slots.iter().all(is_ready)).then(|| unready.into());
+        nodes.iter().find_map(stranger_of).or(unready)
     }
 }
 
 impl Slot {
-    fn node(&self) -> Option<Node> {
-        self.node.borrow().clone()
-    }
-
     /// Whether `node` has been drained, and was left here because it was the last one.
     fn has_new_key(&self, node: &Node) -> bool {
         node.id().is_some_and(|id| id.key != self.identity.borrow().peer_key())
     }
 
     fn holds(&self, node: &Node) -> bool {
-        self.node().is_some_and(|it| it.id() == node.id())
+        self.node.borrow().as_ref().is_some_and(|it| it.id() == node.id())
     }
 }
 

@@ -32,7 +32,7 @@ use super::Schedule;
 /// passes only while every task waits, so no wait takes real time. This needs Linux.
 ///
 /// Each run is a new process of the test's program, which repeats the test up to this point. A test can therefore
-/// have only one simulation.
+/// have only one simulation, and nothing that a run changes in memory is seen after it.
 ///
 /// # Examples
 /// ```no_run
@@ -55,6 +55,7 @@ pub struct Simulation {
     seeds: Range<u64>,
     repeated: u64,
     time_limit: Duration,
+    tolerates_panics: bool,
 }
 
 /// A seed with which a test has failed. Its text has the timeline, and says how to run it again.
@@ -78,7 +79,12 @@ thread_local! {
 impl Simulation {
     /// Creates a simulation with the seeds from 0 to 99.
     pub fn new() -> Self {
-        Self { seeds: 0..100, repeated: 1, time_limit: Duration::from_hours(1) }
+        Self {
+            seeds: 0..100,
+            repeated: 1,
+            time_limit: Duration::from_hours(1),
+            tolerates_panics: false,
+        }
     }
 
     /// Chooses the seeds. The variable `MOBULA_SEEDS`, such as `7` or `0..5000`, overrides them.
@@ -96,12 +102,18 @@ impl Simulation {
         Self { time_limit, ..self }
     }
 
+    /// Lets only a panic of the test itself fail a run, for a test whose actors panic on purpose. By default, any
+    /// panic does, also in an actor or a task on a node.
+    pub fn tolerate_panics(self) -> Self {
+        Self { tolerates_panics: true, ..self }
+    }
+
     /// Runs `test` with each seed, on all cores.
     ///
     /// # Panics
-    /// Panics with a [`FailedSeed`] if `test` panics, and as [`find_failure`](Self::find_failure) does.
+    /// Panics with a [`FailedSeed`] if a run panics, and as [`find_failure`](Self::find_failure) does.
     #[track_caller]
-    pub fn run(self, test: impl AsyncFnOnce(&SimulatedCluster) + Send) {
+    pub fn run(self, test: impl AsyncFnOnce(&SimulatedCluster) + Send + 'static) {
         if let Some(failure) = self.find_failure(test) {
             panic!("{failure}");
         }
@@ -115,16 +127,16 @@ impl Simulation {
     #[must_use]
     pub fn find_failure(
         self,
-        test: impl AsyncFnOnce(&SimulatedCluster) + Send,
+        test: impl AsyncFnOnce(&SimulatedCluster) + Send + 'static,
     ) -> Option<FailedSeed> {
         assert!(!HAS_SIMULATED.replace(true), "give each simulation a test of its own");
         if let Some(trial) = Trial::of_this_process() {
-            trial.run_here(test, self.time_limit);
+            trial.run_here(test, &self);
         }
         let launcher = Launcher::of_this_test();
         let (seed, first, second) = self.search(&launcher)?;
         assert!(
-            first.digest == second.digest,
+            first.is_repeated_by(&second),
             "two runs of seed {seed} differ, so the test depends on something outside the simulation, such as \
              a thread or a file.\n\nThe first run:\n{}\nThe second run:\n{}",
             first.timeline,
@@ -149,7 +161,7 @@ impl Simulation {
                 counts.lock().add(&first.reached);
                 if !first.has_passed || repeated.contains(&seed) {
                     let second = run();
-                    if !first.has_passed || first.digest != second.digest {
+                    if !first.has_passed || !first.is_repeated_by(&second) {
                         found.lock().push((seed, first, second));
                     }
                 }

@@ -25,7 +25,7 @@ pub(super) type Reached = BTreeMap<String, String>;
 pub(super) struct Timeline {
     world: Arc<World>,
     level: LevelFilter,
-    /// A hash of the notes.
+    /// A hash of all lines.
     digest: Mutex<DefaultHasher>,
     /// `None` unless counts were asked for.
     reached: Option<Mutex<Reached>>,
@@ -47,7 +47,7 @@ impl Timeline {
         self.print(text);
     }
 
-    /// Returns a hash of all notes and packets. Two runs that differ hardly ever have the same.
+    /// Returns a hash of all lines and packets. Two runs that differ hardly ever have the same.
     pub(super) fn digest(&self) -> u64 {
         self.digest.lock().finish() ^ self.world.network.digest()
     }
@@ -88,7 +88,7 @@ impl Subscriber for Timeline {
         });
         let level = *metadata.level();
         if level <= self.level {
-            self.print(&format!("{level}{message}{fields}"));
+            self.note(&format!("{level}{message}{fields}"));
         }
         if let Some(reached) = &self.reached {
             let place =

@@ -7,10 +7,11 @@ use std::io::Read;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use super::Simulation;
 use super::cluster::SimulatedCluster;
 use super::timeline::{Reached, Timeline};
 use super::world::World;
@@ -22,6 +23,8 @@ const TRIAL_VARIABLE: &str = "MOBULA_SIMULATION_TRIAL";
 /// line for each log statement that was counted.
 const BEGIN: &str = "the simulation begins\n";
 const END: &str = "the simulation ends: ";
+
+static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
 
 /// A seed, without some of its faults.
 #[derive(Clone, Debug)]
@@ -47,6 +50,10 @@ pub(super) struct Launcher {
 }
 
 impl Report {
+    pub(super) fn is_repeated_by(&self, other: &Self) -> bool {
+        (self.has_passed, self.digest) == (other.has_passed, other.digest)
+    }
+
     /// Returns the place in the source of the last panic, which tells one failure from another.
     pub(super) fn place_of_panic(&self) -> Option<&str> {
         self.timeline.rsplit_once(" panicked at ")?.1.lines().next()
@@ -117,12 +124,12 @@ impl Trial {
     pub(super) fn run_here(
         self,
         test: impl AsyncFnOnce(&SimulatedCluster) + Send,
-        limit: Duration,
+        settings: &Simulation,
     ) -> ! {
         eprint!("{BEGIN}");
         let elapsed_ms = Arc::<AtomicU64>::default();
         thread::scope(|scope| {
-            let simulation = scope.spawn(|| self.simulate(test, limit, elapsed_ms.clone()));
+            let simulation = scope.spawn(|| self.simulate(test, settings, elapsed_ms.clone()));
             // The thread ends the process, unless it cannot even begin or is stuck.
             let (mut seen_ms, mut seen_at) = (0, std::time::Instant::now());
             while !simulation.is_finished() && seen_at.elapsed() < PATIENCE {
@@ -143,21 +150,35 @@ impl Trial {
     fn simulate(
         self,
         test: impl AsyncFnOnce(&SimulatedCluster),
-        limit: Duration,
+        settings: &Simulation,
         elapsed_ms: Arc<AtomicU64>,
     ) {
         let world = World::begin(self.seed, elapsed_ms);
         let timeline = Arc::new(Timeline::new(world.clone()));
         let _logs = tracing::subscriber::set_default(timeline.clone());
         let cluster = SimulatedCluster::new(world.clone(), timeline.clone(), self);
-        let ended = catch_unwind(AssertUnwindSafe(|| world.run(test(&cluster), limit)));
-        if matches!(ended, Ok(false)) {
+        if !settings.tolerates_panics {
+            note_panics();
+        }
+        let (limit, has_panicked) = (settings.time_limit, || HAS_PANICKED.load(Ordering::Relaxed));
+        let may_go_on = || world.elapsed() < limit && !has_panicked();
+        let ended = catch_unwind(AssertUnwindSafe(|| world.run(test(&cluster), may_go_on)));
+        if world.elapsed() >= limit {
             eprintln!("the test has not ended within {limit:?}: see `Simulation::time_limit`");
         }
         eprintln!("{END}{} {}", timeline.digest(), cluster.faults_drawn());
         for (place, message) in timeline.reached() {
             eprintln!("{place}\t{}", message.lines().next().unwrap_or_default());
         }
-        std::process::exit(i32::from(!matches!(ended, Ok(true))))
+        std::process::exit(i32::from(!matches!(ended, Ok(true)) || has_panicked()))
     }
+}
+
+/// Actors and tokio's tasks catch their panics, so only a hook sees all of them.
+fn note_panics() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        HAS_PANICKED.store(true, Ordering::Relaxed);
+        print(panic);
+    }));
 }

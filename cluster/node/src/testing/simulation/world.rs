@@ -82,10 +82,10 @@ impl World {
         Arc::new(Self { network: MemoryNetwork::new(latency), elapsed_ms, machines, started })
     }
 
-    /// Runs all machines until `test` has ended on one of its own. Returns false if `limit` came first.
-    pub(super) fn run(&self, test: impl Future<Output = ()>, limit: Duration) -> bool {
+    /// Runs all machines until `test` has ended on one of its own. Returns false if it could not go on.
+    pub(super) fn run(&self, test: impl Future<Output = ()>, may_go_on: impl Fn() -> bool) -> bool {
         let (own, mut test) = (Machine::new("test".into(), Weak::new()), pin!(test));
-        while self.elapsed() < limit {
+        while may_go_on() {
             self.network.deliver();
             if self.run_machine(&own, test.as_mut()) {
                 return true;
