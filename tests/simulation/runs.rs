@@ -80,6 +80,42 @@ fn a_deploy_fails_if_the_new_program_does() {
     });
 }
 
+#[test]
+#[should_panic(expected = "would hide panics")]
+fn a_panic_hook_that_hides_panics_fails_the_run() {
+    Simulation::new().seeds(0..1).run(async |_| std::panic::set_hook(Box::new(|_| {})));
+}
+
+#[test]
+fn fastrand_differs_between_seeds() {
+    let failure =
+        Simulation::new().seeds(1..100).find_failure(async |_| assert!(fastrand::u8(..20) > 0));
+    assert!(failure.is_some_and(|failure| failure.seed > 1));
+}
+
+#[test]
+fn a_node_that_stops_is_restarted_although_its_program_names_a_port() {
+    Simulation::new().seeds(0..1).run(async |cluster| {
+        let nodes = add_nodes(cluster, 3, &Program::new(|node| node.listen("0.0.0.0:7000"))).await;
+        let faults = cluster.disturb(&[Disturbance::ClockJump], Duration::from_secs(5));
+        tokio::join!(faults, nodes[0].stop());
+        assert_eq!(cluster.any_node().connections().len(), 2);
+    });
+}
+
+#[test]
+#[should_panic(expected = "it alone starts and ends nodes")]
+fn no_node_can_be_added_during_faults() {
+    Simulation::new().seeds(0..1).run(async |cluster| {
+        let program = Program::new(|node| node);
+        add_nodes(cluster, 2, &program).await;
+        tokio::join!(
+            cluster.disturb(Disturbance::ALL, Duration::from_secs(5)),
+            cluster.add(&program)
+        );
+    });
+}
+
 /// DB-1.
 #[test]
 fn a_failure_keeps_only_the_faults_that_it_needs() {

@@ -39,7 +39,7 @@ use mobula_resources::store::{Store, StoreConfig};
 #[derive(Debug, Default)]
 #[must_use = "a node is started by `start`"]
 pub struct NodeBuilder {
-    listen: Option<String>,
+    pub(crate) listen: Option<String>,
     announce: Option<String>,
     relay: bool,
     relayed: bool,

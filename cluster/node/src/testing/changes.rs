@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use mobula_actors::Fault;
 use mobula_actors::carrier::BoxFuture;
@@ -95,6 +96,7 @@ impl Cluster {
     /// # Panics
     /// Panics if the node does not start or join, or if its program fails.
     pub async fn add(&self, program: &Program) -> Node {
+        self.check_undisturbed();
         let others = self.nodes();
         let join = |node: NodeBuilder| node.join(others.iter().flat_map(Node::addresses));
         let launched = self.launch(Identity::generate(), join, program).await;
@@ -122,6 +124,7 @@ impl Cluster {
     /// # Panics
     /// Like all methods that take a node, this panics unless it is one of [`nodes`](Self::nodes).
     pub async fn drain(&self, node: &Node) {
+        self.check_undisturbed();
         let (runtime, own) = (self.with(node, |_| node.0.engine.runtime().clone()), node.clone());
         if let Err(error) = runtime.spawn(async move { own.shut_down(PATIENCE).await }).await {
             panic!("a node did not shut down: {error}");
@@ -138,10 +141,8 @@ impl Cluster {
 
     /// Ends a node at once and without a word to the others, as SIGKILL does.
     pub fn kill(&self, node: &Node) {
-        self.with(node, |_| cut_off(node, None));
-        let ended =
-            Vec::from_iter(self.processes.lock().extract_if(.., |it| it.node.id() == node.id()));
-        drop(ended);
+        self.check_undisturbed();
+        self.end(node);
     }
 
     /// Stops the threads of a node until [`heal`](Self::heal), as SIGSTOP does. Its connections stay open.
@@ -177,10 +178,27 @@ impl Cluster {
         program: &Program,
     ) -> Result<Node, Fault> {
         let (host, builder) = (self.site.new_host(), locate(self.member_with(identity.clone())));
-        let node = host.runtime().spawn((program.configure)(builder).start()).await??;
+        let node = host
+            .runtime()
+            .spawn(self.site.configure(builder, &*program.configure).start())
+            .await??;
         let (pauses, program) = (Vec::new(), program.clone());
         self.processes.lock().push(Process { pauses, host, node: node.clone(), identity, program });
         Ok(node)
+    }
+
+    pub(super) fn end(&self, node: &Node) {
+        self.with(node, |_| cut_off(node, None));
+        let ended =
+            Vec::from_iter(self.processes.lock().extract_if(.., |it| it.node.id() == node.id()));
+        drop(ended);
+    }
+
+    pub(super) fn check_undisturbed(&self) {
+        assert!(
+            !self.is_disturbed.load(Ordering::Relaxed),
+            "while `disturb` runs, it alone starts and ends nodes: do this before or after it"
+        );
     }
 
     pub(super) fn with<R>(&self, node: &Node, change: impl FnOnce(&mut Process) -> R) -> R {

@@ -17,6 +17,15 @@ pub(super) trait Site: Debug + Send + Sync {
     /// Gives a node the network and the resources of this site.
     fn equip(&self, builder: NodeBuilder) -> NodeBuilder;
 
+    /// Applies the settings of a program, as far as they make sense here.
+    fn configure(
+        &self,
+        builder: NodeBuilder,
+        program: &dyn Fn(NodeBuilder) -> NodeBuilder,
+    ) -> NodeBuilder {
+        program(builder)
+    }
+
     /// Whether its nodes read each other's certificates.
     fn checks_rights(&self) -> bool;
 }

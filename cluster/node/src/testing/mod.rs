@@ -25,6 +25,7 @@ mod simulation;
 use std::fmt::Display;
 use std::panic::Location;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use mobula_net::{Certificate, ClusterKey, Identity, Rights};
@@ -48,6 +49,8 @@ pub struct Cluster {
     key: ClusterKey,
     site: Arc<dyn Site>,
     processes: parking_lot::Mutex<Vec<changes::Process>>,
+    /// Whether a simulation is ending and restarting its nodes.
+    is_disturbed: AtomicBool,
 }
 
 /// The result of one check of a condition: a `bool`, an `Option` or a `Result`.
@@ -122,7 +125,7 @@ impl Cluster {
     }
 
     fn on(site: Arc<dyn Site>, key: ClusterKey) -> Self {
-        Self { key, site, processes: parking_lot::Mutex::default() }
+        Self { key, site, processes: parking_lot::Mutex::default(), is_disturbed: false.into() }
     }
 
     fn builder(&self, identity: Identity, certificate: Certificate) -> NodeBuilder {

@@ -174,7 +174,7 @@ impl Topics {
         self.relays.lock().get(group_name).cloned()
     }
 
-    pub(super) fn check_open(&self) -> Result<(), TopicError> {
+    pub(crate) fn check_open(&self) -> Result<(), TopicError> {
         if self.is_closed.load(Ordering::SeqCst) { Err(TopicError::NoNode) } else { Ok(()) }
     }
 

@@ -99,7 +99,11 @@ fn every_request_counts_once_and_every_workflow_ends() {
             let payout = cluster.any_node().workflow::<Payout>(number.to_string());
             assert_eq!(payout.result().await.unwrap(), number);
         }
-        eventually(async || read("copy").await.is_ok_and(|count| count >= requests)).await;
+        eventually(async || match read("copy").await {
+            Ok(count) if count >= requests => Ok(()),
+            other => Err(format!("the copy has {other:?} of {requests}")),
+        })
+        .await;
         assert_eq!(
             (read("first").await.unwrap(), read("copy").await.unwrap()),
             (requests, requests)

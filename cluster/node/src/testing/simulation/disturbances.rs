@@ -6,6 +6,7 @@
 //! Invariant **DB-1**: the faults follow from the seed alone, so leaving one out changes none of the others.
 
 use std::cell::{Cell, RefCell};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::{OptionFuture, join, join_all, join3};
@@ -116,12 +117,13 @@ impl SimulatedCluster {
     /// Lets faults of these kinds begin about every five seconds for `time`, and returns when they have ended and
     /// the cluster has settled. Run the load beside it, with `tokio::join!`.
     ///
-    /// The faults overlap, so the cluster may lose a majority or all copies of a state. A node that is declared dead,
-    /// or whose program fails, is restarted with the same key, address and program.
+    /// The faults overlap, so the cluster may lose a majority or all copies of a state. A node that stops, is
+    /// declared dead, or whose program fails, is restarted with the same key, address and program.
     ///
     /// # Panics
-    /// Panics if there are no kinds or fewer than two nodes, or if the nodes have not all run their program and found each other within
-    /// five minutes after the last fault.
+    /// Panics if there are no kinds or fewer than two nodes, or if the nodes have not all run their program and found
+    /// each other within five minutes after the last fault. Meanwhile, `add`, `drain`, `kill` and a second `disturb`
+    /// panic.
     pub async fn disturb(&self, kinds: &[Disturbance], time: Duration) {
         self.run_storm(kinds, time, None).await;
     }
@@ -147,12 +149,14 @@ impl SimulatedCluster {
     }
 
     async fn run_storm(&self, kinds: &[Disturbance], time: Duration, deploy: Option<&Program>) {
+        self.check_undisturbed();
         let slots = Vec::from_iter(self.nodes().into_iter().map(|node| self.slot_of(node)));
         assert!(
             !kinds.is_empty() && slots.len() > 1,
             "`disturb` needs a kind of fault and two nodes"
         );
         let faults = self.draw_faults(time, kinds.len(), slots.len());
+        self.is_disturbed.store(true, Ordering::Relaxed);
         let storm = Storm { cluster: self, slots, has_settled: Cell::new(false) };
         let faults = async {
             let faults = faults.iter().map(|fault| storm.inflict(kinds[fault.kind], fault));
@@ -200,8 +204,7 @@ impl Storm<'_> {
     async fn inflict(&self, kind: Disturbance, fault: &Fault) {
         sleep(fault.start).await;
         let (cluster, slot, length) = (self.cluster, &self.slots[fault.slot], fault.length);
-        let (Some(node), other) = (self.node_in(slot), self.node_in(&self.slots[fault.other_slot]))
-        else {
+        let (Some(node), other) = (slot.node(), self.slots[fault.other_slot].node()) else {
             return;
         };
         let note = |what: String| cluster.note(format!("FAULT {} {what}", cluster.name_of(&node)));
@@ -267,7 +270,7 @@ impl Storm<'_> {
             sleep(time / (self.slots.len() as u32 + 1)).await;
             self.wait_until_whole(Duration::ZERO).await;
             slot.program.replace(program.clone());
-            if let Some(node) = self.node_in(slot) {
+            if let Some(node) = slot.node() {
                 self.cluster
                     .note(format!("{} is replaced in a deploy", self.cluster.name_of(&node)));
                 self.drain(slot, &node, Duration::ZERO).await;
@@ -286,22 +289,17 @@ impl Storm<'_> {
 
     /// Ends `node` if it is still in its slot, unless it is the last one of the cluster.
     fn vacate(&self, slot: &Slot, node: &Node, time: Duration) {
-        if self.node_in(slot).is_some() && slot.holds(node) && self.cluster.nodes().len() > 1 {
+        if slot.holds(node) && self.cluster.nodes().len() > 1 {
             slot.node.take();
             slot.vacant_until.set(Instant::now() + time);
-            self.cluster.kill(node);
+            self.cluster.end(node);
         }
-    }
-
-    /// Returns the node in a slot, unless the test has ended it.
-    fn node_in(&self, slot: &Slot) -> Option<Node> {
-        self.cluster.nodes().into_iter().find(|node| slot.holds(node))
     }
 
     async fn keep_filled(&self, slot: &Slot) {
         while !self.has_settled.get() {
-            match self.node_in(slot) {
-                Some(node) if node.is_fenced() || slot.has_new_key(&node) => {
+            match slot.node() {
+                Some(node) if node.is_fenced() || has_stopped(&node) => {
                     let name = self.cluster.name_of(&node);
                     self.cluster.note(format!("{name} is out of the cluster, and is restarted"));
                     self.vacate(slot, &node, Duration::ZERO);
@@ -343,7 +341,7 @@ impl Storm<'_> {
         };
         tokio::select! {
             () = main => {}
-            () = until(|| self.node_in(slot).is_none() || node.is_fenced()) => {}
+            () = until(|| !slot.holds(&node) || node.is_fenced()) => {}
         }
     }
 
@@ -368,22 +366,32 @@ impl Storm<'_> {
             let (name, other) = (self.cluster.name_of(node), self.cluster.name_of(other));
             Some(format!("{name} does not know {other}"))
         };
-        let is_ready = |slot| self.node_in(slot).is_some() && slot.is_ready.get();
+        let is_ready = |slot: &Slot| slot.node().is_some() && slot.is_ready.get();
         let unready = "a node or its program does not start, or keeps ending";
         let unready = (!self.slots.iter().all(is_ready)).then(|| unready.into());
         nodes.iter().find_map(stranger_of).or(unready)
     }
 }
 
+impl Drop for Storm<'_> {
+    fn drop(&mut self) {
+        self.cluster.is_disturbed.store(false, Ordering::Relaxed);
+    }
+}
+
 impl Slot {
-    /// Whether `node` has been drained, and was left here because it was the last one.
-    fn has_new_key(&self, node: &Node) -> bool {
-        node.id().is_some_and(|id| id.key != self.identity.borrow().peer_key())
+    fn node(&self) -> Option<Node> {
+        self.node.borrow().clone()
     }
 
     fn holds(&self, node: &Node) -> bool {
-        self.node.borrow().as_ref().is_some_and(|it| it.id() == node.id())
+        self.node().is_some_and(|it| it.id() == node.id())
     }
+}
+
+/// The topics of a node are the last thing that it closes.
+fn has_stopped(node: &Node) -> bool {
+    node.0.topics.check_open().is_err()
 }
 
 async fn until(is_true: impl Fn() -> bool) {

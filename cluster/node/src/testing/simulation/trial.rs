@@ -4,7 +4,7 @@
 //! what an earlier one has left in static variables, such as the counter from which tokio seeds its runtimes.
 
 use std::io::Read;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -56,7 +56,10 @@ impl Report {
 
     /// Returns the place in the source of the last panic, which tells one failure from another.
     pub(super) fn place_of_panic(&self) -> Option<&str> {
-        self.timeline.rsplit_once(" panicked at ")?.1.lines().next()
+        let mut lines = self.timeline.rsplit_once(" panicked at ")?.1.lines();
+        let (place, message) = (lines.next()?, lines.next()?);
+        // All waits panic in one place, and name their caller.
+        Some(message.split_once(" has waited for ").map_or(place, |(caller, _)| caller))
     }
 }
 
@@ -176,9 +179,24 @@ impl Trial {
 
 /// Actors and tokio's tasks catch their panics, so only a hook sees all of them.
 fn note_panics() {
-    let print = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
+    let hook = PanicHook(std::panic::take_hook());
+    std::panic::set_hook(Box::new(move |panic| hook.note(panic)));
+}
+
+/// Owns the previous hook. It is dropped only if the test replaces it without calling it.
+struct PanicHook(Box<dyn Fn(&PanicHookInfo<'_>) + Send + Sync>);
+
+impl PanicHook {
+    fn note(&self, panic: &PanicHookInfo<'_>) {
         HAS_PANICKED.store(true, Ordering::Relaxed);
-        print(panic);
-    }));
+        self.0(panic);
+    }
+}
+
+impl Drop for PanicHook {
+    #[expect(clippy::print_stderr, reason = "the process of the test reads this")]
+    fn drop(&mut self) {
+        eprintln!("a new panic hook would hide panics: let it call the one from `take_hook`");
+        HAS_PANICKED.store(true, Ordering::Relaxed);
+    }
 }

@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 
 use super::blocking::BlockingWork;
 use crate::testing::hosts::{Host, Lasting, Site};
-use crate::{Node, NodeBuilder};
+use crate::{Node, NodeBuilder, OnFenced};
 
 /// The longest step of the clock, and so the most by which a timer is late.
 const STEP_MS_MAX: u64 = 10;
@@ -37,6 +37,8 @@ pub(super) struct World {
     /// Other threads can read it, to see that the simulation advances.
     elapsed_ms: Arc<AtomicU64>,
     machines: Mutex<Vec<Arc<Machine>>>,
+    /// What the monotonic clock shows at the start. Some crates, such as fastrand, seed themselves from it.
+    start: Duration,
     /// The number of nodes that were started.
     started: AtomicU64,
 }
@@ -75,11 +77,18 @@ impl World {
     pub(super) fn begin(seed: u64, elapsed_ms: Arc<AtomicU64>) -> Arc<Self> {
         CHANCE.set(Rng::new(seed));
         set_randomness(|| CHANCE.with_borrow_mut(Rng::next_u64));
-        set_time(START);
+        let start = START.monotonic + Duration::from_nanos(random_below(1_000_000_000));
+        set_time(Time { monotonic: start, ..START });
         let is_virtual = SystemTime::now() == SystemTime::UNIX_EPOCH + START.unix;
         assert!(is_virtual, "a simulation needs Linux: on this system, use `Cluster::new`");
         let (machines, started) = Default::default();
-        Arc::new(Self { network: MemoryNetwork::new(latency), elapsed_ms, machines, started })
+        Arc::new(Self {
+            network: MemoryNetwork::new(latency),
+            elapsed_ms,
+            machines,
+            start,
+            started,
+        })
     }
 
     /// Runs all machines until `test` has ended on one of its own. Returns false if it could not go on.
@@ -152,7 +161,7 @@ impl World {
     fn set_clocks(&self, error_ms: i64) {
         let unix_ms = (START.unix + self.elapsed()).as_millis() as u64;
         let unix = Duration::from_millis(unix_ms.saturating_add_signed(error_ms));
-        set_time(Time { monotonic: START.monotonic + self.elapsed(), unix });
+        set_time(Time { monotonic: self.start + self.elapsed(), unix });
     }
 }
 
@@ -213,6 +222,18 @@ impl Site for World {
             ..Capacity::default()
         };
         builder.capacity(capacity).store(StoreConfig::default().private())
+    }
+
+    /// All machines share one address, and one process, which a node that rejoins would start again.
+    fn configure(
+        &self,
+        builder: NodeBuilder,
+        program: &dyn Fn(NodeBuilder) -> NodeBuilder,
+    ) -> NodeBuilder {
+        let listen = builder.listen.clone();
+        let mut builder = program(builder).on_fenced(OnFenced::StayOut);
+        builder.listen = listen;
+        builder
     }
 
     fn checks_rights(&self) -> bool {
