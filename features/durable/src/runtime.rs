@@ -1,6 +1,7 @@
 //! What the entities, workflows and sinks of one node share.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
@@ -29,6 +30,8 @@ pub(crate) struct Runtime {
     pub(crate) committer: Committer,
     pub(crate) clock: Clock,
     pub(crate) scan_interval: Duration,
+    /// How often the hosts of this node's kinds have changed.
+    pub(crate) host_changes: AtomicU64,
     pub(crate) backlogs: Backlogs,
     pub(crate) attempts: Attempts,
     pub(crate) sinks: SinkNames,
@@ -71,6 +74,7 @@ impl Runtime {
             journal,
             clock,
             scan_interval: SCAN_INTERVAL,
+            host_changes: AtomicU64::new(0),
             me,
             context,
             step_observer: None,

@@ -10,8 +10,11 @@
 //!   no outgoing message and no change of the state. The rest of its batch is not affected.
 //! - **DE-3** No stored message overtakes one that waits for a retry.
 //! - **DE-4** An item of a feed takes effect once, because its offset is committed with its events.
+//! - **DE-5** After the hosts have changed, a read waits for a proof that the run is not fenced. A node that was cut
+//!   off may have taken the entity over meanwhile, and a run that only reads would never notice.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -65,12 +68,14 @@ impl<E: Entity> Behaviour for Entities<E> {
         inbox: &'a Inbox<Self::Msg>,
     ) -> BoxFuture<'a, Result<(), Halt>> {
         Box::pin(async move {
+            let host_changes = run.runtime.host_changes.load(Ordering::Relaxed);
             let state = State::<E>::load(run.records()).await?;
             run.set_condition(Condition::IDLE);
             run.flush().await;
             // A time of 0 has always passed, so the stored messages are read at once.
             let next_due = run.had_messages.then_some(0);
             let entity = ActiveEntity {
+                host_changes,
                 run,
                 state,
                 batch: Batch::default(),
@@ -141,6 +146,8 @@ struct ActiveEntity<'a, E> {
     next_due: Option<Millis>,
     retries: Retries,
     followers: Followers,
+    /// How often the hosts had changed before the last commit or check of the fence.
+    host_changes: u64,
 }
 
 /// The result of handling one message. The outer error ends the run, whereas the inner one fails only
@@ -209,12 +216,17 @@ impl<E: Entity> ActiveEntity<'_, E> {
     /// Stores the batch and sends its replies. Returns the request to erase the entity, if any.
     async fn commit(&mut self) -> Result<Option<Reply<()>>, Halt> {
         let Batch { mut record, answers, must_commit, erase, .. } = std::mem::take(&mut self.batch);
+        let host_changes = self.run.runtime.host_changes.load(Ordering::Relaxed);
+        let needs_proof = std::mem::replace(&mut self.host_changes, host_changes) != host_changes;
         if must_commit || !record.events.is_empty() || self.run.has_staged() {
             if !record.events.is_empty() {
                 self.run.notify_projections();
             }
             self.state.commit(self.run, &mut record).await?;
             self.followers.publish(self.run.sequence, record.events);
+        } else if needs_proof {
+            // DE-5.
+            Box::pin(self.run.check()).await?;
         }
         answers.into_iter().for_each(|answer| answer());
         // A batch that only reads may not have waited for anything, and other tasks need their

@@ -9,6 +9,7 @@ use mobula_durable::{
     Durable, DurableBuilder, DurableNode, Entity, EntityRef, Flow, Tx, UnreliableJournal, Workflow,
 };
 use mobula_node::testing::{Disturbance, Program, SimulatedCluster, Simulation, eventually};
+use mobula_node::{Node, Standing};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -110,6 +111,36 @@ fn every_request_counts_once_and_every_workflow_ends() {
         );
         // Only a node that is lost while it runs a step repeats it, and there are four such faults.
         assert!((requests..=requests + 4).contains(&PAID.load(Ordering::Relaxed)));
+    });
+}
+
+/// DE-5.
+#[test]
+fn reads_see_what_the_other_side_of_a_partition_has_written_once_it_has_rejoined() {
+    Simulation::new().seeds(0..1).repeat_first(0).run(async |cluster| {
+        let journal = UnreliableJournal::new().await.unwrap().journal();
+        let durable = move || Durable::new(journal.clone()).entity::<Tally>();
+        let program = Program::new(move |node| node.durable(durable()));
+        let nodes = [cluster.add(&program).await, cluster.add(&program).await];
+        let partition = cluster.silence(&nodes[..1]);
+        let is_alone = |node: &Node| node.members()[1].standing == Standing::Gone;
+        eventually(async || nodes.iter().all(is_alone)).await;
+        // Each side is the last to write to half of the keys.
+        for key in 0..16 {
+            for node in [&nodes[key % 2], &nodes[1 - key % 2]] {
+                let tally = node.entity::<Tally>(key.to_string());
+                tally.call(|reply| TallyMsg::Add("copy".into(), reply)).await.unwrap();
+            }
+        }
+        drop(partition);
+        cluster.kill(eventually(async || nodes.iter().find(|node| node.is_fenced())).await);
+        let node = cluster.add(&program).await;
+        sleep(Duration::from_secs(2)).await;
+
+        for key in 0..16 {
+            let read = async || node.entity::<Tally>(key.to_string()).call(TallyMsg::Read).await;
+            assert_eq!(eventually(read).await, 2, "key {key}");
+        }
     });
 }
 
