@@ -111,6 +111,24 @@ fn a_slow_link_delays_both_directions() {
 }
 
 #[test]
+fn all_nodes_can_be_slow_at_once() {
+    simulate(async |cluster| {
+        let (_, notebook) = remote_notebook(cluster).await;
+        let (_slow, began) = (cluster.slow_down(&cluster.nodes(), SECOND / 4), Instant::now());
+        notebook.read().await.unwrap();
+        assert!((SECOND / 2..DEADLINE_DEFAULT).contains(&began.elapsed()));
+    });
+}
+
+#[test]
+#[should_panic(expected = "leave a node outside it")]
+fn a_silence_that_would_cut_nothing_off_is_refused() {
+    simulate(async |cluster| {
+        drop(cluster.silence(&add_nodes(cluster, 2, &Program::new(|node| node)).await))
+    });
+}
+
+#[test]
 fn a_muted_node_handles_a_call_whose_answer_does_not_arrive() {
     simulate(async |cluster| {
         let (host, notebook) = remote_notebook(cluster).await;

@@ -1,9 +1,8 @@
 //! A journal for simulations that is slow, away, or loses its answers.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -46,12 +45,13 @@ pub struct UnreliableJournal {
 /// Passes requests on to a store, as far as the present faults let it.
 struct Disturbed {
     store: Sqlite,
-    /// By a random number, which also decides the nodes that a fault hits.
-    faults: Mutex<BTreeMap<u64, Fault>>,
+    /// A fault ends when it is dropped.
+    faults: Mutex<Vec<Weak<Fault>>>,
 }
 
-#[derive(Clone, Copy)]
 struct Fault {
+    /// A random number, which decides the nodes that it hits.
+    number: u64,
     effect: Effect,
     hits_all_nodes: bool,
 }
@@ -96,9 +96,9 @@ impl UnreliableJournal {
                 (cluster.random_below(u64::MAX), cluster.random_below(2) == 0);
             let nodes = if hits_all_nodes { "all nodes" } else { "some nodes" };
             cluster.note(format!("FAULT the journal {what} for {length:?}, for {nodes}"));
-            self.store.faults.lock().insert(number, Fault { effect, hits_all_nodes });
+            let fault = Arc::new(Fault { number, effect, hits_all_nodes });
+            self.store.faults.lock().push(Arc::downgrade(&fault));
             sleep(length).await;
-            self.store.faults.lock().remove(&number);
         };
         cluster.disturb_with(time, inflict).await;
     }
@@ -129,12 +129,18 @@ impl Disturbed {
 
     /// Each node of a simulation has a runtime of its own.
     fn effects_here(&self) -> Vec<Effect> {
-        let hits = |(number, fault): &(&u64, &Fault)| {
+        let hits = |fault: &Arc<Fault>| {
             let mut hasher = DefaultHasher::new();
-            (number, Handle::current().id()).hash(&mut hasher);
+            (fault.number, Handle::current().id()).hash(&mut hasher);
             fault.hits_all_nodes || hasher.finish().is_multiple_of(2)
         };
-        self.faults.lock().iter().filter(hits).map(|(_, fault)| fault.effect).collect()
+        self.faults
+            .lock()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(hits)
+            .map(|fault| fault.effect)
+            .collect()
     }
 }
 

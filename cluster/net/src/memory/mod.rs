@@ -48,7 +48,7 @@ pub enum Effect {
     Silence,
     /// None leave the side.
     Mute,
-    /// Each takes this much longer.
+    /// Each takes this much longer, also within the side.
     Delay(Duration),
 }
 
@@ -143,9 +143,13 @@ impl MemoryNetwork {
 impl Parcel {
     fn effects(&self, troubles: &[Weak<Trouble>]) -> impl Iterator<Item = Effect> {
         troubles.iter().filter_map(Weak::upgrade).filter_map(|trouble| {
-            let is_from_side = trouble.side.contains(&self.from);
-            let crosses = is_from_side != trouble.side.contains(&self.to);
-            (crosses && (is_from_side || trouble.effect != Effect::Mute)).then_some(trouble.effect)
+            let (from, to) = (trouble.side.contains(&self.from), trouble.side.contains(&self.to));
+            let is_hit = match trouble.effect {
+                Effect::Silence => from != to,
+                Effect::Mute => from && !to,
+                Effect::Delay(_) => from || to,
+            };
+            is_hit.then_some(trouble.effect)
         })
     }
 }

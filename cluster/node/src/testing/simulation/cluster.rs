@@ -66,17 +66,27 @@ impl SimulatedCluster {
 
     /// Lets nothing pass between `side` and the other nodes. Unlike [`partition`](Cluster::partition), this closes
     /// no connection, so the nodes notice it only by their heartbeats.
+    ///
+    /// # Panics
+    /// Panics unless `side` knows a node outside it, since nothing would be cut off.
     pub fn silence(&self, side: &[Node]) -> Outage {
-        self.cause(keys_of(side), Effect::Silence)
+        self.cut_off(side, Effect::Silence)
     }
 
     /// Lets nothing pass from `side` to the other nodes, while it still hears them.
+    ///
+    /// # Panics
+    /// Panics as [`silence`](Self::silence) does.
     pub fn mute(&self, side: &[Node]) -> Outage {
-        self.cause(keys_of(side), Effect::Mute)
+        self.cut_off(side, Effect::Mute)
     }
 
-    /// Delays everything between `side` and the other nodes by this time in each direction.
+    /// Delays everything to and from the nodes of `side` by this time.
+    ///
+    /// # Panics
+    /// Panics if `side` is empty.
     pub fn slow_down(&self, side: &[Node], delay: Duration) -> Outage {
+        assert!(!side.is_empty(), "`slow_down` needs a node");
         self.cause(keys_of(side), Effect::Delay(delay))
     }
 
@@ -115,13 +125,22 @@ impl SimulatedCluster {
         node.id().map_or_else(|| name.into(), |id| format!("{name} ({})", id.key))
     }
 
+    fn cut_off(&self, side: &[Node], effect: Effect) -> Outage {
+        let keys = Vec::from_iter(keys_of(side));
+        assert!(
+            side.iter().flat_map(Node::members).any(|member| !keys.contains(&member.node.key)),
+            "the nodes of a side still reach each other, so leave a node outside it"
+        );
+        self.cause(keys, effect)
+    }
+
     pub(super) fn cause(&self, side: impl IntoIterator<Item = PeerKey>, effect: Effect) -> Outage {
         let side = side.into_iter().collect();
         Outage(Box::new(self.world.network.cause(Trouble { side, effect })))
     }
 }
 
-fn keys_of(nodes: &[Node]) -> impl Iterator<Item = PeerKey> {
+pub(super) fn keys_of(nodes: &[Node]) -> impl Iterator<Item = PeerKey> {
     nodes.iter().filter_map(Node::id).map(|id| id.key)
 }
 

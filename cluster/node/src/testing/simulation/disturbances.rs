@@ -14,7 +14,7 @@ use mobula_decisions::machine::Rng;
 use mobula_net::{Effect, Identity};
 use tokio::time::sleep;
 
-use super::cluster::SimulatedCluster;
+use super::cluster::{SimulatedCluster, keys_of};
 use crate::testing::changes::knows;
 use crate::testing::{PATIENCE, Program};
 use crate::{Node, NodeBuilder};
@@ -233,16 +233,17 @@ impl Storm<'_> {
                 sleep(length).await;
             }
             (Disturbance::Partition, other) => {
-                let other = other.filter(|_| fault.strength < 0.3);
+                let other = other.filter(|_| fault.strength < 0.3 && self.slots.len() > 2);
                 let company =
                     other.as_ref().map(|it| format!(" together with {}", cluster.name_of(it)));
                 note(format!("is cut off for {length:?}{}", company.unwrap_or_default()));
-                let _silence = cluster.silence(&[alone, other.as_slice()].concat());
+                let _silence =
+                    cluster.cause(keys_of(&[alone, other.as_slice()].concat()), Effect::Silence);
                 sleep(length).await;
             }
             (Disturbance::OneWayPartition, _) => {
                 note(format!("is not heard for {length:?}"));
-                let _silence = cluster.mute(alone);
+                let _silence = cluster.cause(keys_of(alone), Effect::Mute);
                 sleep(length).await;
             }
             (Disturbance::LostConnection, Some(other)) => {
@@ -375,6 +376,9 @@ impl Storm<'_> {
 
 impl Drop for Storm<'_> {
     fn drop(&mut self) {
+        if !self.has_settled.get() && !std::thread::panicking() {
+            self.cluster.note("`disturb` is cancelled: its faults end, but no node is restarted");
+        }
         self.cluster.is_disturbed.store(false, Ordering::Relaxed);
     }
 }

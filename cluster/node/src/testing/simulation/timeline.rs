@@ -47,9 +47,11 @@ impl Timeline {
         self.print(text);
     }
 
-    /// Returns a hash of all lines and packets. Two runs that differ hardly ever have the same.
+    /// Returns a hash of all lines, all packets and the time. Two runs that differ hardly ever have the same.
     pub(super) fn digest(&self) -> u64 {
-        self.digest.lock().finish() ^ self.world.network.digest()
+        self.digest.lock().finish()
+            ^ self.world.network.digest()
+            ^ self.world.elapsed().as_millis() as u64
     }
 
     pub(super) fn reached(&self) -> Reached {

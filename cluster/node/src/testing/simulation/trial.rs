@@ -51,15 +51,21 @@ pub(super) struct Launcher {
 
 impl Report {
     pub(super) fn is_repeated_by(&self, other: &Self) -> bool {
-        (self.has_passed, self.digest) == (other.has_passed, other.digest)
+        (self.has_passed, self.digest, self.panic())
+            == (other.has_passed, other.digest, other.panic())
     }
 
     /// Returns the place in the source of the last panic, which tells one failure from another.
     pub(super) fn place_of_panic(&self) -> Option<&str> {
-        let mut lines = self.timeline.rsplit_once(" panicked at ")?.1.lines();
-        let (place, message) = (lines.next()?, lines.next()?);
+        let (place, message) = self.panic()?;
         // All waits panic in one place, and name their caller.
         Some(message.split_once(" has waited for ").map_or(place, |(caller, _)| caller))
+    }
+
+    /// Returns the place of the last panic, and the first line of its message.
+    fn panic(&self) -> Option<(&str, &str)> {
+        let mut lines = self.timeline.rsplit_once(" panicked at ")?.1.lines();
+        lines.next().zip(lines.next())
     }
 }
 
