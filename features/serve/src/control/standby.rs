@@ -4,7 +4,7 @@
 //! follow it, and store its spec and its record. When the name becomes free, one of them claims it, and its
 //! tree adopts the replicas that still run.
 //!
-//! Invariant **SY-1**: a node without a record, which would end those replicas, first gives way to the standbys that
+//! Invariant **SGW-1**: a node without a record, which would end those replicas, first gives way to the standbys that
 //! have one. It decides that while it holds the name, since only then does it know that there is no controller.
 
 use std::sync::Arc;
@@ -135,7 +135,7 @@ impl<M: Protocol> Standby<M> {
         }
     }
 
-    /// SY-1.
+    /// SGW-1.
     async fn claim(&self, node: &Node) -> Result<Controller<M>, ServiceError> {
         let spec = self.follower.spec.as_ref().ok_or(ServiceError::NotOwner)?;
         match self.try_claim(node, spec.clone(), self.follower.record.is_none()).await {

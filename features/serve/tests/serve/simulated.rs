@@ -39,7 +39,7 @@ impl Actor for Replica {
     }
 }
 
-/// KP-1, SY-1.
+/// KP-1, SGW-1.
 #[test]
 fn the_death_of_a_controller_ends_no_replica_elsewhere_whenever_other_nodes_start_the_service() {
     Simulation::new().seeds(0..8).run(async |cluster| {
