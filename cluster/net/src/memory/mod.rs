@@ -130,7 +130,8 @@ impl MemoryNetwork {
                 latency = latency.saturating_add(delay);
             }
         }
-        let due = (Instant::now() + latency.min(LATENCY_MAX)).max(earliest);
+        let now = Instant::now();
+        let due = now.checked_add(latency.min(LATENCY_MAX)).unwrap_or(now).max(earliest);
         (due, parcel.from, parcel.to).hash(&mut state.digest);
         parcel.packet.add_to(&mut state.digest);
         let number = state.sent;
