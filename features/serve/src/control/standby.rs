@@ -138,10 +138,10 @@ impl<M: Protocol> Standby<M> {
     /// SGW-1.
     async fn claim(&self, node: &Node) -> Result<Controller<M>, ServiceError> {
         let spec = self.follower.spec.as_ref().ok_or(ServiceError::NotOwner)?;
-        match self.try_claim(node, spec.clone(), self.follower.record.is_none()).await {
+        match Box::pin(self.try_claim(node, spec.clone(), self.follower.record.is_none())).await {
             Err(ServiceError::NotOwner) => {
                 self.follower.give_way().await?;
-                self.try_claim(node, spec.clone(), false).await
+                Box::pin(self.try_claim(node, spec.clone(), false)).await
             }
             claimed => claimed,
         }

@@ -46,14 +46,13 @@ fn the_death_of_a_controller_ends_no_replica_elsewhere_whenever_other_nodes_star
         let nodes = start_service(cluster).await;
         let staying = replicas_on(&nodes[1..]);
         let soon = || sleep(Duration::from_millis(cluster.random_below(1_500)));
-        let newcomer = async || {
-            let node = cluster.add(&Program::new(|node| node.host::<Replica>())).await;
-            async move {
-                soon().await;
-                start(node).await.unwrap();
-            }
+        let program = Program::new(|node| node.host::<Replica>());
+        let newcomer = async |node| {
+            soon().await;
+            start(node).await.unwrap();
         };
-        let newcomers = join(newcomer().await, newcomer().await);
+        let (one, other) = (cluster.add(&program).await, cluster.add(&program).await);
+        let newcomers = join(newcomer(one), newcomer(other));
         let delay = Duration::from_millis(cluster.random_below(400));
         let _slow = cluster.slow_down(&[cluster.any_node()], delay);
         let death = async {
