@@ -54,7 +54,7 @@ async fn a_node_that_is_not_admitted_warns_and_one_that_lists_only_itself_does_n
         loop {
             let warning = warnings.recv().await.unwrap();
             let id = ids.iter().find(|id| warning.contains(*id));
-            if let Some(id) = id.filter(|_| warning.contains("no node to join has admitted")) {
+            if let Some(id) = id.filter(|_| warning.contains("for its seeds")) {
                 return id;
             }
         }

@@ -118,19 +118,16 @@ fn a_host_of_keys_that_starts_late_is_really_cut_off() {
     });
 }
 
-/// This is a known fault. Once it is mended, this test fails, and the singleton can face this kind too.
+/// JN-1.
 #[test]
-fn a_node_that_starts_late_still_makes_a_second_singleton() {
-    let failure = Simulation::new().repeat_first(0).find_failure(async |cluster| {
+fn a_node_that_starts_late_makes_no_second_singleton() {
+    Simulation::new().seeds(0..6).repeat_first(0).run(async |cluster| {
         disturb_under_load(cluster, Subject::Singleton, &[Disturbance::LateStart]).await;
         all_nodes_reach_one_actor(cluster, Subject::Singleton).await;
     });
-    let failure = failure.unwrap();
-    let foundings = failure.timeline.matches("no other node can take this tree over yet").count();
-    assert!(foundings > 1, "{failure}");
 }
 
-/// So is this: the council does not take the new nodes in, so no checkpoint is confirmed any more.
+/// This is a known fault: the council does not take the new nodes in, so no checkpoint is confirmed any more.
 #[test]
 fn a_root_that_loses_both_other_members_of_its_council_still_stores_nothing_again() {
     let failure = Simulation::new().seeds(0..1).find_failure(async |cluster| {

@@ -6,6 +6,7 @@ pub(crate) mod rehearsal;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::NodeId;
@@ -19,6 +20,7 @@ use crate::extension::Extensions;
 use crate::hosting::Offer;
 use crate::keys::KindList;
 use crate::members::boot::{next_boot, unix_ms};
+use crate::members::joining::JOIN_TIMEOUT_DEFAULT;
 use crate::members::member::VISITOR_LABEL;
 use crate::members::membership::Membership;
 use crate::members::peers::origin_of;
@@ -46,6 +48,7 @@ pub struct NodeBuilder {
     mdns: bool,
     gateway: Option<std::net::SocketAddr>,
     seeds: Vec<String>,
+    join_timeout: Option<Duration>,
     identity: Option<Identity>,
     identity_file: Option<PathBuf>,
     members: Option<mobula_net::Membership>,
@@ -95,8 +98,19 @@ impl NodeBuilder {
     /// Joins the cluster of these nodes, given as `shop-1:7000` or as [`Node::addresses`] reports
     /// them (`/ip4/…/tcp/…/p2p/…`). The node tries them until it has met one, and again when it
     /// knows no other node. Only members are accepted, whichever node answers at the address.
+    ///
+    /// Until it has joined, the node starts no tree on the cluster and serves no key, for at most its
+    /// [`join_timeout`](Self::join_timeout). All nodes can have the same seeds: the first of them then begins
+    /// the cluster if it finds no other one within 3 s.
     pub fn join<S: Into<String>>(mut self, seeds: impl IntoIterator<Item = S>) -> Self {
         self.seeds.extend(seeds.into_iter().map(Into::into));
+        self
+    }
+
+    /// Sets how long the node waits for its [seeds](Self::join) before it logs a warning and goes on alone
+    /// (default 60 s). With `Duration::MAX`, it never does.
+    pub fn join_timeout(mut self, timeout: Duration) -> Self {
+        self.join_timeout = Some(timeout);
         self
     }
 
@@ -285,7 +299,8 @@ impl NodeBuilder {
             Ok(started) => started?,
             Err(failed) => return Err(NodeError::System(std::io::Error::other(failed))),
         };
-        let node = assemble(cluster, net, engine, system, runtime, &self.limits);
+        let join_timeout = self.join_timeout.unwrap_or(JOIN_TIMEOUT_DEFAULT);
+        let node = assemble(cluster, net, engine, system, runtime, &self.limits, join_timeout);
         node.await_verdict(self.on_fenced);
         if let Err((service, why)) = self.extensions.start(&node).await {
             node.stop().await;

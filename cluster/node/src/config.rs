@@ -1,6 +1,7 @@
 //! The settings that tell a node who it is and where its cluster is.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::builder::NodeBuilder;
 use crate::error::NodeError;
@@ -30,6 +31,8 @@ pub struct NodeConfig {
     pub announce: Option<String>,
     /// See [`NodeBuilder::join`].
     pub join: Vec<String>,
+    /// See [`NodeBuilder::join_timeout`].
+    pub join_timeout: Option<Duration>,
     /// See [`NodeBuilder::relay`].
     pub relay: bool,
     /// See [`NodeBuilder::relayed`].
@@ -80,14 +83,16 @@ impl NodeConfig {
     /// Reads the variables that `docs/guides/operating/running.md` lists. Those that are empty count as not set.
     ///
     /// # Errors
-    /// Returns [`NodeError::Variable`] if `MOBULA_NODES_ON_HOST` is not a number, and the errors
-    /// of [`switch`](Self::switch).
+    /// Returns [`NodeError::Variable`] if `MOBULA_NODES_ON_HOST` or `MOBULA_JOIN_TIMEOUT` is not a whole number,
+    /// and the errors of [`switch`](Self::switch).
     pub fn from_env() -> Result<Self, NodeError> {
         Ok(Self {
             name: Self::variable("MOBULA_NAME"),
             listen: Self::variable("MOBULA_LISTEN"),
             announce: Self::variable("MOBULA_ANNOUNCE"),
             join: list("MOBULA_JOIN"),
+            join_timeout: Self::count("MOBULA_JOIN_TIMEOUT")?
+                .map(|seconds| Duration::from_secs(seconds.into())),
             relay: Self::switch("MOBULA_RELAY")?,
             relayed: Self::switch("MOBULA_RELAYED")?,
             mdns: Self::switch("MOBULA_MDNS")?,
@@ -108,6 +113,7 @@ impl NodeConfig {
             listen: self.listen.or(other.listen),
             announce: self.announce.or(other.announce),
             join: [self.join, other.join].concat(),
+            join_timeout: self.join_timeout.or(other.join_timeout),
             relay: self.relay || other.relay,
             relayed: self.relayed || other.relayed,
             mdns: self.mdns || other.mdns,
@@ -157,6 +163,7 @@ impl NodeBuilder {
         self = name.into_iter().chain(config.labels).fold(self, Self::label);
         self = config.listen.into_iter().fold(self, Self::listen);
         self = config.announce.into_iter().fold(self, Self::announce);
+        self = config.join_timeout.into_iter().fold(self, Self::join_timeout);
         self = if config.relay { self.relay() } else { self };
         self = if config.relayed { self.relayed() } else { self };
         self = if config.mdns { self.mdns() } else { self };

@@ -1,6 +1,7 @@
 //! The cluster side of a running node: its background tasks, and how it leaves.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mobula_actors::{Actor, ActorRef, Engine, SpawnBoxed, SpawnError, Spec};
 use mobula_decisions::gossip::Input;
@@ -22,6 +23,7 @@ pub(crate) fn assemble(
     system: Engine,
     runtime: System,
     limits: &Limits,
+    join_timeout: Duration,
 ) -> Node {
     if let Some(address) = net.addresses().first() {
         cluster.peers.membership.listens_at(address.clone());
@@ -39,7 +41,7 @@ pub(crate) fn assemble(
         handle.spawn_boxed(cluster.peers.clone().close_idle_links(limits.idle_timeout)),
         handle.spawn_boxed(cluster.peers.clone().find_seeds()),
         handle.spawn_boxed(cluster.peers.clone().find_on_lan()),
-        handle.spawn_boxed(cluster.peers.clone().warn_unless_joined()),
+        handle.spawn_boxed(cluster.peers.clone().join_cluster(join_timeout)),
         handle.spawn_boxed(cluster.hosting.clone().keep_books()),
         handle.spawn_boxed(cluster.names.clone().keep_names()),
         handle.spawn_boxed(cluster.groups.clone().keep_groups()),

@@ -92,7 +92,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ]),
     ("mobula.members/1", &[
         (&["List"], Right(Members), Ordinary),
-        (&["Ping", "Section", "KeepAlive"], Anybody, Ordinary),
+        (&["Ping", "Section", "KeepAlive", "JoinState"], Anybody, Ordinary),
     ]),
     ("mobula.monitors/1", &[
         (&["Watch"], Handler(Watch), Ordinary),

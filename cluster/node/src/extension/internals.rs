@@ -90,7 +90,7 @@ pub fn started(node: &Node) -> impl Future<Output = ()> + Send + use<> {
     async move { extensions.started().await }
 }
 
-/// Waits until the node has met its seeds and has the labels and kinds of all members that they know. Gives
+/// Waits until the node has joined and has the labels and kinds of all members that its seeds know. Gives
 /// up after a few seconds, because a node starts even if its seeds are missing.
 pub async fn joined(node: &Node) {
     let Some(cluster) = node.cluster() else { return };

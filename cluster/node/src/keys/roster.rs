@@ -41,6 +41,8 @@ struct Host {
     list: Option<Arc<KindList>>,
     is_draining: bool,
     lacks_code_right: bool,
+    /// Set for this node until it has joined.
+    is_joining: bool,
 }
 
 impl Rosters {
@@ -112,13 +114,16 @@ impl Rosters {
 
 impl Roster {
     /// Returns the view of the hosts of a kind, given its label and the hash of that. The hosts of a
-    /// code kind need the right to it (CR-2).
+    /// code kind need the right to it (CR-2). A host sees no hosts until it has joined, and so serves no key (JN-1).
     pub(super) fn view(&self, label: &String, hash: u64, is_code: bool) -> Arc<View> {
         let is_host = |host: &&Host| {
             let is_listed = host.list.as_ref().is_some_and(|list| list.contains(hash));
             (is_listed || host.labels.contains(label)) && !(is_code && host.lacks_code_right)
         };
         let all = self.hosts.iter().filter(is_host);
+        if all.clone().any(|host| host.is_joining) {
+            return Arc::default();
+        }
         let hosts: Vec<_> = all.clone().map(|host| host.node).collect();
         let mut views = self.views.lock();
         views.iter().find(|view| view.hosts == hosts).cloned().unwrap_or_else(|| {
@@ -134,6 +139,7 @@ impl Roster {
     fn next_hosts(&self, node: &Node, mut members: Vec<Member>) -> Vec<Host> {
         members.retain(|member| member.standing != Standing::Gone);
         members.shared_sort_by_key(|member| member.node);
+        let is_joining = node.cluster().is_some_and(|it| !it.peers.membership.has_joined());
         let host = |member: Member| {
             let before = self.hosts.binary_search_by_key(&member.node, |host| host.node);
             let before = before.ok().and_then(|at| self.hosts.get(at));
@@ -143,6 +149,7 @@ impl Roster {
                 list: list.filter(|list| list.has_arrived()),
                 is_draining: member.draining || before.is_some_and(|host| host.is_draining),
                 lacks_code_right: extension::code_right(node, member.node) == Some(false),
+                is_joining: is_joining && node.id() == Some(member.node),
                 labels: match before {
                     Some(host) if member.labels.is_empty() => host.labels.clone(),
                     _ => member.labels,
@@ -156,7 +163,9 @@ impl Roster {
 impl PartialEq for Host {
     fn eq(&self, other: &Self) -> bool {
         // The labels name the list.
-        let state = |it: &Self| (it.node, it.list.is_some(), it.is_draining, it.lacks_code_right);
+        let state = |it: &Self| {
+            (it.node, it.list.is_some(), it.is_draining, it.lacks_code_right, it.is_joining)
+        };
         state(self) == state(other) && self.labels == other.labels
     }
 }

@@ -21,14 +21,14 @@ use crate::members::member::{
 use crate::members::peers::Peers;
 use crate::members::protocol::MemberMsg;
 use crate::members::samples::Samples;
-use crate::members::seeds::{Endpoint, Seeds};
+use crate::members::seeds::Seeds;
 use crate::routing::frames::GOSSIP;
 use mobula_decisions::gossip::{Config, Event, Gossip, Input, Output, Record, State};
 use mobula_decisions::machine::{Machine, Time};
 use mobula_net::{Lane, Message, NetError};
 
-/// How long a starting node waits for its seeds, and for their lists of members.
-const FOUND_WITHIN: Duration = Duration::from_secs(3);
+/// How long another node may take to list the members that it knows.
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node waits for its own view to confirm a death that another node reported.
 const GONE_WITHIN: Duration = Duration::from_secs(2);
 
@@ -38,6 +38,7 @@ pub(crate) struct Membership {
     machine: Mutex<Driven>,
     /// The machine must be stepped at a different time than before.
     pub(super) rescheduled: Notify,
+    pub(super) has_joined: AtomicBool,
     is_large: AtomicBool,
     was_large: AtomicBool,
 }
@@ -73,6 +74,7 @@ impl Membership {
         Self {
             me,
             born: Instant::now(),
+            has_joined: seeds.is_empty().into(),
             machine: Mutex::new(Driven {
                 gossip,
                 samples: Samples::default(),
@@ -158,17 +160,23 @@ impl Membership {
         })
     }
 
-    /// Returns whether the node has seeds that it has not met yet.
-    pub(crate) fn awaits_seeds(&self) -> bool {
-        let driven = self.driven();
-        let is_alone = driven.gossip.members().all(|member| member.state.is_gone());
-        (is_alone && !driven.seeds.unnamed.is_empty())
-            || driven.seeds.keyed.iter().any(|(key, _)| driven.gossip.member(*key).is_none())
+    /// Whether this node has found its cluster, or may begin one (JN-1).
+    pub(crate) fn has_joined(&self) -> bool {
+        self.has_joined.load(Ordering::SeqCst)
     }
 
-    /// The endpoints to dial as long as this node knows no other one.
-    pub(crate) fn unnamed_seeds(&self) -> Vec<Endpoint> {
-        self.driven().seeds.unnamed.clone()
+    /// Whether this node was told to join others, and has not met any node yet.
+    pub(crate) fn awaits_seeds(&self) -> bool {
+        let driven = self.driven();
+        !driven.seeds.is_empty() && driven.gossip.members().next().is_none()
+    }
+
+    /// Returns a living member that is one of the seeds.
+    pub(super) fn met_seed(&self) -> Option<NodeId> {
+        let driven = self.driven();
+        let mut living = driven.gossip.members().filter(|member| !member.state.is_gone());
+        let seed = living.find(|member| driven.seeds.contains(member.key, member.address))?;
+        Some(NodeId { key: seed.key, boot: seed.boot })
     }
 
     pub(crate) fn is_fenced(&self) -> bool {
@@ -270,23 +278,13 @@ impl Peers {
     #[inline(never)]
     pub(crate) fn everybody(&self) -> BoxFuture<'_, BTreeSet<NodeId>> {
         Box::pin(async move {
-            let joined = async {
-                loop {
-                    let changed = self.changed.notified();
-                    if !self.membership.awaits_seeds() {
-                        return;
-                    }
-                    changed.await;
-                }
-            };
-            // A node starts even if some of its seeds are missing.
-            let _ = tokio::time::timeout(FOUND_WITHIN, joined).await;
+            self.wait_briefly_to_join().await;
             let mut all: BTreeSet<NodeId> = self.membership.living().into_iter().collect();
             all.remove(&self.id);
             let Some(service) = all.first().and_then(|node| self.module(*node)) else {
                 return all;
             };
-            let known = service.call(|reply| MemberMsg::List { reply }).timeout(FOUND_WITHIN).await;
+            let known = service.call(|reply| MemberMsg::List { reply }).timeout(LIST_TIMEOUT).await;
             let known = known.unwrap_or_default().into_iter();
             let living = known.filter(|member| member.standing != Standing::Gone);
             all.extend(living.map(|member| member.node).filter(|node| node.key != self.id.key));
@@ -296,15 +294,7 @@ impl Peers {
 
     /// Waits a short time for an incarnation to be declared dead, and returns whether it was.
     pub(crate) async fn is_soon_gone(&self, node: NodeId) -> bool {
-        let gone = async {
-            loop {
-                let changed = self.changed.notified();
-                if self.membership.is_gone(node) {
-                    return;
-                }
-                changed.await;
-            }
-        };
+        let gone = self.until(|| self.membership.is_gone(node));
         tokio::time::timeout(GONE_WITHIN, gone).await.is_ok()
     }
 

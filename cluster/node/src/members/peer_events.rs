@@ -61,13 +61,7 @@ impl Peers {
 
     /// Waits until this node has been declared dead, and the modules have been notified.
     pub(crate) async fn fenced(&self) {
-        loop {
-            let changed = self.changed.notified();
-            if self.membership.is_fenced() {
-                return;
-            }
-            changed.await;
-        }
+        self.until(|| self.membership.is_fenced()).await;
     }
 
     /// Notifies the modules in reverse order, so that the one that was built last ends first.

@@ -152,6 +152,17 @@ impl Peers {
         self.listeners.get().into_iter().flatten().filter_map(Weak::upgrade)
     }
 
+    /// Waits until a condition holds whose changes are announced through [`changed`](Self::changed).
+    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
+        loop {
+            let changed = self.changed.notified();
+            if holds() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     pub(crate) fn link(&self, node: NodeId) -> Option<Link> {
         let links = self.links.read();
         links.get(&node).filter(|link| link.is_open()).cloned()

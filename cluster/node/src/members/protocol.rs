@@ -7,6 +7,7 @@ use mobula_actors::{Reply, protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::access::authority::Violation;
+use crate::members::joining::JoinState;
 use crate::members::member::Member;
 use crate::members::peers::Peers;
 use crate::members::samples::Sample;
@@ -22,6 +23,8 @@ pub(crate) enum MemberMsg {
     Section { reply: Reply<Vec<Sample>> },
     /// Prevents the receiver from closing the connection as idle.
     KeepAlive,
+    /// Asks how far the receiver is with joining.
+    JoinState(Reply<JoinState>),
 }
 
 protocol!(MemberMsg = "mobula.members/1", cold);
@@ -39,6 +42,7 @@ impl NodeProtocol for MemberMsg {
             Self::Ping { reply } => reply.send(()),
             Self::Section { reply } => reply.send(peers.membership.section()),
             Self::KeepAlive => {}
+            Self::JoinState(reply) => reply.send(peers.join_state()),
         }
     }
 }

@@ -38,6 +38,7 @@ impl Peers {
     #[inline(never)]
     pub(crate) fn most_are_there(&self) -> BoxFuture<'_, Result<(), Minority>> {
         Box::pin(async move {
+            self.wait_briefly_to_join().await;
             let asked = Instant::now();
             let mut last = self.quorum.0.lock().await;
             if let Some((began, found)) = *last
@@ -54,6 +55,8 @@ impl Peers {
 
     async fn ask_all(&self) -> Result<(), Minority> {
         let (seen, known) = self.membership.seen();
+        // Behind the seeds of a node that has not joined, there may be any number of others.
+        let known = if self.membership.has_joined() { known } else { known.max(2 * seen) };
         if 2 * seen <= known {
             return Err(Minority { seen, known });
         }

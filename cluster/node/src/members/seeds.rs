@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::id::PeerKey;
-use mobula_net::{NetError, split_address};
+use mobula_net::{Net, NetError, split_address};
 
 use crate::members::peers::Peers;
 
@@ -17,8 +17,6 @@ use crate::members::peers::Peers;
 const DIAL_AGAIN: Duration = Duration::from_millis(250);
 /// How often it looks for addresses of unknown nodes among them afterwards.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
-/// How long a node may fail to join before it logs a warning.
-const JOIN_WARNING_AFTER: Duration = Duration::from_secs(10);
 
 /// The nodes that a node was told to join.
 #[derive(Debug, Default)]
@@ -27,6 +25,10 @@ pub(crate) struct Seeds {
     pub(crate) keyed: Vec<(PeerKey, String)>,
     /// Without keys.
     pub(crate) unnamed: Vec<Endpoint>,
+    /// The addresses that each of those had when it was last looked up.
+    resolved: Vec<Vec<String>>,
+    /// The key of the first seed, if it was given with one.
+    first_key: Option<PeerKey>,
 }
 
 /// A host and a port.
@@ -48,7 +50,41 @@ impl Seeds {
                 (Err(why), None) => return Err(why),
             }
         }
+        seeds.resolved.resize(seeds.unnamed.len(), Vec::new());
+        seeds.first_key = texts.first().and_then(|text| Some(split_address(text).ok()?.0));
         Ok(seeds)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.keyed.is_empty() && self.unnamed.is_empty()
+    }
+
+    /// Whether the node with this key and address is one of the seeds.
+    pub(super) fn contains(&self, key: PeerKey, address: &str) -> bool {
+        self.keyed.iter().any(|(seed, _)| *seed == key)
+            || self.resolved.iter().flatten().any(|seed| seed == without_key(address))
+    }
+
+    /// Whether the first seed is the node with this key and these addresses. A host name can stand for many nodes, so it
+    /// must lead to no other address of the same family.
+    fn begins_with(&self, key: PeerKey, addresses: &[String]) -> bool {
+        if let Some(first) = self.first_key {
+            return first == key;
+        }
+        let found = self.resolved.first().map_or(&[][..], Vec::as_slice);
+        let is_own = |found: &String| addresses.iter().any(|own| without_key(own) == found);
+        ["/ip4/", "/ip6/"].into_iter().any(|family| {
+            let mut of_family = found.iter().filter(|it| it.starts_with(family)).peekable();
+            of_family.peek().is_some() && of_family.all(is_own)
+        })
+    }
+}
+
+impl std::fmt::Display for Seeds {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let keyed = self.keyed.iter().map(|(_, address)| without_key(address).to_owned());
+        let all = Vec::from_iter(keyed.chain(self.unnamed.iter().map(Endpoint::to_string)));
+        f.write_str(&all.join(", "))
     }
 }
 
@@ -89,6 +125,10 @@ impl std::fmt::Display for Endpoint {
     }
 }
 
+fn without_key(address: &str) -> &str {
+    address.split_once("/p2p/").map_or(address, |(host_and_port, _)| host_and_port)
+}
+
 fn multiaddr(address: SocketAddr) -> String {
     let family = if address.is_ipv4() { "ip4" } else { "ip6" };
     format!("/{family}/{}/tcp/{}", address.ip(), address.port())
@@ -106,18 +146,21 @@ pub(crate) async fn with_ip(address: String) -> String {
 impl Peers {
     /// Dials the seeds without a key that belong to no living member.
     pub(crate) async fn find_seeds(self: Arc<Self>) {
-        let (seeds, mut warned) = (self.membership.unnamed_seeds(), false);
+        let seeds = self.membership.driven().seeds.unnamed.clone();
+        let is_urgent =
+            || !self.membership.has_joined() || self.membership.driven().gossip.living_count() <= 1;
+        let mut warned = false;
         while !seeds.is_empty() {
-            // It ends early when the last other node is gone.
-            let _ = tokio::time::timeout(LOOK_AGAIN, self.until_alone()).await;
+            let _ = tokio::time::timeout(LOOK_AGAIN, self.until(is_urgent)).await;
             let known = self.known_addresses();
-            for seed in &seeds {
+            for (index, seed) in seeds.iter().enumerate() {
                 match seed.resolve().await {
                     Ok(addresses) => {
                         for address in addresses.iter().filter(|address| !known.contains(address)) {
                             // A dial that cannot start now is repeated in the next round.
                             let _ = self.net(|net| net.dial_address(address));
                         }
+                        self.membership.driven().seeds.resolved[index] = addresses;
                     }
                     Err(why) if !warned => {
                         warned = true;
@@ -133,14 +176,10 @@ impl Peers {
         }
     }
 
-    async fn until_alone(&self) {
-        loop {
-            let changed = self.changed.notified();
-            if self.membership.driven().gossip.living_count() <= 1 {
-                return;
-            }
-            changed.await;
-        }
+    /// Whether this node is the first of its own seeds.
+    pub(super) fn is_first_seed(&self) -> bool {
+        let addresses = self.net(Net::addresses).unwrap_or_default();
+        self.membership.driven().seeds.begins_with(self.id.key, &addresses)
     }
 
     /// The addresses of the members that are living or connected, without their keys. That of any other
@@ -148,24 +187,7 @@ impl Peers {
     fn known_addresses(&self) -> Vec<String> {
         let driven = self.membership.driven();
         let members = driven.gossip.members().filter(|it| it.connected || !it.state.is_gone());
-        members
-            .filter_map(|member| member.address.split("/p2p/").next().map(str::to_owned))
-            .collect()
-    }
-
-    /// Warns once if this node was told to join others and has met none. Single failures are normal
-    /// while a cluster starts, and are logged only for debugging.
-    pub(crate) async fn warn_unless_joined(self: Arc<Self>) {
-        tokio::time::sleep(JOIN_WARNING_AFTER).await;
-        let is_alone = self.membership.driven().gossip.members().next().is_none();
-        if is_alone && self.membership.awaits_seeds() {
-            tracing::warn!(
-                target: "mobula::node", me = %self.id,
-                "no node to join has admitted this one in {JOIN_WARNING_AFTER:?}: check that they are \
-                 running, reachable and not overloaded, and that this node is a member; it keeps \
-                 trying, and the log level debug shows why each attempt fails"
-            );
-        }
+        members.map(|member| without_key(member.address).to_owned()).collect()
     }
 }
 
@@ -194,6 +216,22 @@ mod tests {
             let read = read.as_ref().map(|endpoint| (endpoint.host.as_str(), endpoint.port));
             assert_eq!(read, expected, "{text:?}");
         }
+    }
+
+    /// JN-1.
+    #[test]
+    fn a_host_name_makes_a_node_the_first_seed_only_if_it_leads_to_no_other() {
+        let (key, own) = (PeerKey([1; 32]), ["/ip4/10.0.0.7/tcp/7000/p2p/key".to_owned()]);
+        let is_first = |resolved: &[&[&str]]| {
+            let owned = |all: &&[&str]| all.iter().map(|it| format!("{it}/tcp/7000")).collect();
+            let resolved = resolved.iter().map(owned).collect();
+            Seeds { resolved, ..Seeds::default() }.begins_with(key, &own)
+        };
+        assert!(is_first(&[&["/ip4/10.0.0.7"], &["/ip4/10.0.0.8"]]));
+        assert!(is_first(&[&["/ip6/fd00::7", "/ip4/10.0.0.7"]]));
+        assert!(!is_first(&[&["/ip4/10.0.0.8"], &["/ip4/10.0.0.7"]]));
+        assert!(!is_first(&[&["/ip4/10.0.0.7", "/ip4/10.0.0.8"]]));
+        assert!(!is_first(&[&[]]));
     }
 
     #[tokio::test]

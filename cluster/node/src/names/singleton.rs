@@ -135,10 +135,6 @@ impl Singleton {
             return Err(ClaimError::NotOldest);
         }
         if let Some(cluster) = node.cluster().filter(|_| self.on_partition == OnPartition::Wait) {
-            // A node that has not met its seeds yet would be a majority by itself.
-            if cluster.peers.membership.seen() == (1, 1) {
-                cluster.peers.everybody().await;
-            }
             // A standby must not ask all nodes in every attempt.
             if node.lookup::<M>(&self.name).await.is_ok() {
                 return Err(NameError::Taken(self.name.clone()).into());

@@ -25,12 +25,8 @@ pub(crate) const MORE_NAMES: u64 = 4;
 impl Routing {
     /// Returns stored arguments in a form that these nodes can read, as far as they are connected.
     pub(crate) fn arguments_for(&self, readers: &[NodeId], stored: Vec<u8>) -> Vec<u8> {
-        let has_old_reader = readers.iter().any(|node| self.lacks_more_names(*node));
+        let has_old_reader = readers.iter().any(|node| self.peers.is_of_previous_release(*node));
         if has_old_reader { stored::without_argument_names(stored) } else { stored }
-    }
-
-    pub(super) fn lacks_more_names(&self, node: NodeId) -> bool {
-        self.peers.link(node).is_some_and(|link| link.terms().features & MORE_NAMES == 0)
     }
 
     /// Returns the target of the frame for a message.

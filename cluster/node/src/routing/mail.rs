@@ -90,7 +90,7 @@ impl Routing {
         hand_over: impl FnOnce(Mail) -> F,
     ) -> Result<bool, CallError> {
         let protocol = self.announce_mail(to, schema).await.map_err(CallError::Rejected)?;
-        let aliases = match self.lacks_more_names(to) {
+        let aliases = match self.peers.is_of_previous_release(to) {
             true => Aliases::default(),
             false => schema.analysis(&self.peers.system).aliases(&self.peers.system).clone(),
         };

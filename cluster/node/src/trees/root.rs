@@ -231,6 +231,7 @@ impl Placer {
             .ok_or_else(|| SuperviseError::Bound("it needs a name: add `.named(..)`".into()))?;
         let name = name.to_owned();
         let stored = StoredSpec::of(trees, &spec).map_err(SuperviseError::Bound)?;
+        trees.peers.joined().await;
         let id = CouncilId { name: name.clone(), started: trees.peers.engine.next_id() };
         let is_declared = !spec.is_fixed() && Tree::check_spec(&spec).is_ok();
         let exists = async |node| {
