@@ -166,6 +166,7 @@ nav:
       - repository/CONTRIBUTING.md
       - internals/trials.md
       - internals/formats.md
+      - internals/succession.md
       - internals/wire.md
       - internals/process-wire.md
       - internals/python-calls.md

@@ -112,34 +112,29 @@ fn a_drain_and_a_checkpoint_wait_for_a_take_over_that_first_restarts_a_slow_chil
     });
 }
 
-/// HE-3.
+/// RB-3.
 #[test]
-fn a_call_waits_for_a_slow_election_after_the_root_has_left() {
+fn a_call_waits_for_a_slow_election_after_the_root_has_died() {
     simulate(async |cluster| {
         let (root, caller) = (add(cluster, "puppets").await, add(cluster, "spare").await);
         let tree = root.supervise(tree_on_cluster().child("child", movable())).await.unwrap();
-        // The child will move here, and the caller will have to ask the next root where it is.
+        // The child will restart here, and the caller will have to ask the next root where it is.
         let voter = add(cluster, "puppets").await;
         let child: ActorRef<Msg> =
             caller.cluster_tree("slow").child("child").await.unwrap().unwrap();
         child.call(|reply| Msg::NoteStored(1, reply)).timeout(PATIENCE).await.unwrap();
-        // A busy actor keeps the root in the cluster after its hand-over, until the voter is paused.
-        let local = Supervisor::spec(Strategy::OneForOne).child("busy", Puppet::spec(Make::Plain));
-        let local = root.supervise(local).await.unwrap();
-        let gate = shut_in(&root, &local.child("busy").unwrap()).await;
+        eventually(async || tree.copies() == 3).await;
+        // The root announces once a second whether it can be replaced.
+        sleep(Duration::from_secs(2)).await;
 
-        let call = async {
-            tree.wait().await;
-            cluster.pause(&voter);
-            gate.send(GateMsg::Open).await.unwrap();
-            sees_gone(&caller, &root).await;
-            let stall = async {
-                sleep(SUCCESSION_TIMEOUT.mul_f64(1.1)).await;
-                cluster.heal();
-            };
-            tokio::join!(child.call(Msg::Notes).timeout(PATIENCE), stall).0
+        cluster.pause(&voter);
+        cluster.kill(&root);
+        sees_gone(&caller, &root).await;
+        let stall = async {
+            sleep(SUCCESSION_TIMEOUT.mul_f64(1.1)).await;
+            cluster.heal();
         };
-        let (answer, ()) = tokio::join!(call, root.stop());
+        let (answer, ()) = tokio::join!(child.call(Msg::Notes).timeout(PATIENCE), stall);
 
         assert_eq!(answer, Ok(vec![1]));
     });

@@ -127,20 +127,32 @@ fn a_node_that_starts_late_makes_no_second_singleton() {
     });
 }
 
-/// This is a known fault: the council does not take the new nodes in, so no checkpoint is confirmed any more.
+/// LV-1.
 #[test]
-fn a_root_that_loses_both_other_members_of_its_council_still_stores_nothing_again() {
-    let failure = Simulation::new().seeds(0..1).find_failure(async |cluster| {
+fn a_root_goes_on_after_one_member_of_its_council_has_left_and_the_other_has_died() {
+    Simulation::new().seeds(0..2).repeat_first(0).run(async |cluster| {
         let nodes = add_nodes(cluster, 3, &Subject::Singleton.program()).await;
         sleep(TIME_FOR_COPIES).await;
         cluster.pause(&nodes[2]);
         cluster.drain(&nodes[1]).await;
         cluster.kill(&nodes[2]);
-        add_nodes(cluster, 2, &Program::new(|node| node.host::<Tickets>())).await;
         all_nodes_reach_one_actor(cluster, Subject::Singleton).await;
     });
-    let failure = failure.unwrap();
-    assert!(failure.timeline.contains("no answer before the deadline"), "{failure}");
+}
+
+#[test]
+fn a_root_that_loses_most_of_its_council_goes_on_only_when_most_nodes_answer() {
+    Simulation::new().seeds(0..2).repeat_first(0).run(async |cluster| {
+        let program = Subject::Singleton.program();
+        let nodes = add_nodes(cluster, 3, &program).await;
+        sleep(TIME_FOR_COPIES).await;
+        let tickets = Subject::Singleton.find(&nodes[0], 0).await.unwrap();
+        cluster.kill(&nodes[1]);
+        cluster.kill(&nodes[2]);
+        assert!(tickets.take().timeout(Duration::from_secs(20)).await.is_err());
+        add_nodes(cluster, 2, &program).await;
+        all_nodes_reach_one_actor(cluster, Subject::Singleton).await;
+    });
 }
 
 impl Subject {

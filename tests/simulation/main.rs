@@ -5,6 +5,7 @@ mod guarantees;
 mod network;
 mod planned_changes;
 mod runs;
+mod succession;
 
 use mobula::prelude::*;
 use mobula::testing::{Disturbance, Program, SimulatedCluster};

@@ -67,7 +67,7 @@ fn keys_lose_no_answered_call_when_joins_and_drains_overlap() {
     });
 }
 
-/// FW-3, HE-3.
+/// FW-3, LV-1, LV-2.
 #[test]
 fn children_lose_no_message_when_nodes_stall_during_drains() {
     Simulation::new().seeds(0..8).repeat_first(0).run(async |cluster| {

@@ -93,6 +93,8 @@ pub(crate) fn all() -> Vec<(&'static str, String)> {
         ("node::NAME_BYTES_MAX", bytes(node::NAME_BYTES_MAX)),
         ("node::OBJECTS_TOLD_MAX", count(node::OBJECTS_TOLD_MAX)),
         ("node::SUCCESSION_TIMEOUT", time(node::SUCCESSION_TIMEOUT)),
+        ("node::FIRST_SEED_DELAY", time(node::FIRST_SEED_DELAY)),
+        ("node::JOIN_TIMEOUT_DEFAULT", time(node::JOIN_TIMEOUT_DEFAULT)),
         ("node::SUPERVISED_PERIOD", time(node::SUPERVISED_PERIOD)),
         ("node::SUPERVISED_RESTARTS", count(node::SUPERVISED_RESTARTS as usize)),
         ("node::STORED_CHILDREN_MAX", count(node::STORED_CHILDREN_MAX)),

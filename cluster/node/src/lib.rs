@@ -184,6 +184,7 @@ pub mod limits {
     pub use crate::routing::calls::CALLS_MAX;
     pub use crate::routing::children::{CHILDREN_MAX, WAITING_MAX};
     pub use crate::routing::credit::{CREDIT_LINES_MAX, CREDIT_START, CREDIT_WINDOW_MAX};
+    pub use crate::routing::roots::ORPHAN_GRACE;
     pub use crate::routing::routes::ROUTES_MAX;
     pub use crate::routing::shapes::{NAME_BYTES_MAX, PROTOCOLS_MAX, SHAPES_BYTES_MAX};
     pub use crate::routing::successors::SUCCESSION_TIMEOUT;
@@ -195,7 +196,6 @@ pub mod limits {
     pub use crate::trees::councils::{COUNCIL_BYTES_MAX, COUNCILS_MAX};
     pub use crate::trees::handle::TREE_REQUEST_TIMEOUT;
     pub use crate::trees::lines::TREE_LINES_MAX;
-    pub use crate::trees::orphans::ORPHAN_GRACE;
     pub use crate::trees::retained::RETENTION;
     pub use crate::trees::root_spawner::STORED_CHILDREN_MAX;
 }

@@ -39,6 +39,11 @@ pub(crate) trait NodeProtocol: Protocol {
     /// connection.
     fn check(&self, from: NodeId, module: &Self::Module) -> Result<(), Violation>;
 
+    /// Whether a sender that lives has given up actors, so that its last messages about them may arrive too late.
+    fn is_giving_up(_from: NodeId, _module: &Self::Module) -> bool {
+        false
+    }
+
     /// Handles the message. The next message waits until this returns, so anything slow belongs in
     /// a task.
     fn handle(self, from: NodeId, module: Arc<Self::Module>) -> impl Future<Output = ()> + Send;
@@ -68,7 +73,7 @@ impl<M: NodeProtocol> Receive for Receiver<M> {
         if let Err(violation) = message.check(from, &module) {
             // A node that was paused may not know yet that others have taken over its actors.
             let is_outdated = matches!(violation, Violation::NotHome(_) | Violation::NotHost(_))
-                && peers.membership.is_gone(from);
+                && (peers.membership.is_gone(from) || M::is_giving_up(from, &module));
             if !is_outdated {
                 peers.accuse(from, &violation);
             }

@@ -117,7 +117,7 @@ impl Clustered {
     /// take that for an ordinary end.
     pub(crate) fn fall_silent(&self) {
         self.cluster.hosting.leave();
-        self.cluster.trees.release_trees();
+        self.cluster.trees.step_down_all();
     }
 
     pub(crate) async fn leave(&self) {

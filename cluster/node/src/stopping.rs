@@ -22,9 +22,8 @@ impl Node {
                 let extensions = &clustered.cluster.extensions;
                 extensions.stop(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
                 finish_by(deadline, clustered.placer.mailboxes_arrived()).await;
-                let paused = clustered.cluster.trees.hand_over().await;
-                clustered.cluster.trees.release_trees();
-                drop(paused);
+                clustered.cluster.trees.leave_councils().await;
+                clustered.cluster.trees.step_down_all();
             }
             for tree in self.0.trees.take().iter().rev() {
                 match deadline {

@@ -142,7 +142,7 @@ impl<N: Copy + Ord + Debug> Council<N> {
     }
 
     /// Becomes root if enough have voted for it.
-    fn win(&mut self, now: Time, out: &mut Vec<Output<N>>) {
+    pub(super) fn win(&mut self, now: Time, out: &mut Vec<Output<N>>) {
         let Role::Candidate { granted, rules } = &self.role else { return };
         if !self.charter.elect(|node| granted.contains(node)) {
             return;

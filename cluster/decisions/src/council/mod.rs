@@ -12,7 +12,7 @@
 //!
 //! The lowest living member becomes a candidate as soon as it learns that the root is dead, the
 //! next one after a delay, and each of them repeats its request. A member that has not learnt of
-//! the death does not vote.
+//! the death does not vote. A root that leaves in order names the candidate instead.
 //!
 //! The driver must report every dead member and root as [gone](Input::Gone), after each message
 //! that may have named a new one.
@@ -39,6 +39,7 @@ use crate::machine::{Machine, Rng, SharedMap, Time};
 mod election;
 mod facts;
 mod replication;
+mod succession;
 mod value;
 
 use replication::Follower;
@@ -208,8 +209,8 @@ pub struct Council<N> {
     eligible: Vec<N>,
     /// Members that are to be replaced although they are alive.
     dismissed: BTreeSet<N>,
-    /// Whether this node is about to leave.
-    leaves: bool,
+    /// The nodes that are about to leave, possibly this one.
+    leaving: BTreeSet<N>,
     due: Option<Time>,
 }
 
@@ -247,7 +248,7 @@ impl<N: Copy + Ord + Debug> Council<N> {
             gone: BTreeSet::new(),
             eligible: Vec::new(),
             dismissed: BTreeSet::new(),
-            leaves: false,
+            leaving: BTreeSet::new(),
             due: None,
         }
     }

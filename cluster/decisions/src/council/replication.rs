@@ -33,13 +33,6 @@ impl<N: Copy + Ord + Debug> Council<N> {
         self.reform(now, out);
     }
 
-    /// Takes a root whose node is about to leave out of the council, so that the others can replace it
-    /// without its vote.
-    pub fn hand_over(&mut self, now: Time, out: &mut Vec<Output<N>>) {
-        self.leaves = true;
-        self.reform(now, out);
-    }
-
     /// The root changes the charter. Others do nothing.
     pub(super) fn write(
         &mut self,
@@ -159,16 +152,16 @@ impl<N: Copy + Ord + Debug> Council<N> {
 
     /// Replaces the council if members have died or others can join, one change after the other.
     pub(super) fn reform(&mut self, now: Time, out: &mut Vec<Output<N>>) {
-        let Role::Root { held, reformed, .. } = &mut self.role else { return };
-        if *held < *reformed || self.charter.closed {
+        let Role::Root { held, reformed, .. } = self.role else { return };
+        if held < reformed || self.charter.closed {
             return;
         }
         if self.charter.councils.len() > 1 {
             // Both hold it: from here on the new one is enough.
             self.charter.councils.remove(0);
         } else {
-            let lives = |node: &&N| **node != self.me && !self.gone.contains(node);
-            let mut next = if self.leaves { Vec::new() } else { vec![self.me] };
+            let lives = |node: &&N| self.is_other_that_stays(node);
+            let mut next = if self.leaving.contains(&self.me) { Vec::new() } else { vec![self.me] };
             let members = self.charter.councils.iter().flatten();
             let staying = members.filter(|node| !self.dismissed.contains(node));
             for node in staying.chain(&self.eligible).filter(lives) {
@@ -185,7 +178,14 @@ impl<N: Copy + Ord + Debug> Council<N> {
             }
             self.charter.councils.push(next);
         }
-        *reformed = self.charter.stamp.version + 1;
+        self.write_new_council(now, out);
+    }
+
+    /// Spreads a change of the members. No further one begins until this one is committed.
+    pub(super) fn write_new_council(&mut self, now: Time, out: &mut Vec<Output<N>>) {
+        if let Role::Root { reformed, .. } = &mut self.role {
+            *reformed = self.charter.stamp.version + 1;
+        }
         self.write(now, |_| {}, out);
     }
 }

@@ -116,7 +116,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ("mobula.routing/1", &[
         (&["Locate"], Right(Locate), Ordinary),
         (&["Checkpoint"], Right(Checkpoint), DestroysState),
-        (&["Succeeded", "HandOver"], Right(Start), Ordinary),
+        (&["Succeeded", "HandOver", "Roots"], Right(Start), Ordinary),
         (&["Moved", "Ended", "Flush"], Anybody, Ordinary),
     ]),
     ("mobula.status/1", &[
@@ -131,8 +131,8 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ]),
     ("mobula.trees/1", &[
         (&["Find", "Claim", "Orphans", "Declared", "Declaration"], Right(Start), Ordinary),
-        (&["Root.Retry"], Right(Start), Ordinary),
-        (&["Adopt", "Council"], Right(Start), DestroysState),
+        (&["Withdraw", "Pass", "Root.Retry"], Right(Start), Ordinary),
+        (&["Adopt", "Council", "Root.Retain"], Right(Start), DestroysState),
         (&["Root.Status", "Root.SpecDiffers", "Retained"], Right(Members), Ordinary),
         (&["Root.Child"], Right(Find), Ordinary),
         (&["Root.Remove", "Root.Stop", "Root.DeleteRetained"], Right(End), DestroysState),

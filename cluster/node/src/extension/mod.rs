@@ -239,9 +239,7 @@ impl Node {
     #[must_use]
     pub fn grants(&self, peer: NodeId, right: Verb) -> bool {
         let Some(peers) = self.cluster().map(|cluster| &cluster.peers) else { return false };
-        if peers.link(peer).is_none() {
-            peers.request_link(peer);
-        }
+        peers.ensure_link(peer);
         peers.grants(peer, right)
     }
 

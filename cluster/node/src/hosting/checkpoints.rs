@@ -1,24 +1,17 @@
 //! Sends the states of hosted actors to their homes (J-4 of `hosting`).
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::{Payload, SpawnBoxed};
+use mobula_actors::{CallError, Lost, Payload, SpawnBoxed, Why};
 
 use crate::hosting::Hosting;
-use crate::members::member::{Member, Standing};
 use crate::routing::protocol::RoutingMsg;
 
 /// How long a home may take to confirm a checkpoint.
 pub const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long a checkpoint waits for the next root of its tree, unless a take-over has begun.
-const NEXT_HOME_TIMEOUT: Duration = Duration::from_secs(10);
-/// A root steps down before gossip has told the other nodes that its node is being drained.
-const GOSSIP_DELAY: Duration = Duration::from_secs(2);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 /// The state of a hosted actor, to be stored by its home.
 pub(crate) struct Checkpoint {
@@ -31,9 +24,10 @@ pub(crate) struct Checkpoint {
 
 impl Hosting {
     /// Sends a state to its home. The states of one actor are sent one after another.
-    pub(crate) fn hand_over(self: Arc<Self>, home: NodeId, checkpoint: Checkpoint) {
+    pub(crate) fn send_home(self: Arc<Self>, home: NodeId, checkpoint: Checkpoint) {
         let actor = checkpoint.actor;
-        if home == self.peers.id {
+        // After a release, this node may have to send the state on to its successor.
+        if home == self.peers.id && !self.routing.roots.has_released_any(home) {
             let Checkpoint { actor, epoch, sequence, state, stored } = checkpoint;
             return self.routing.children.checkpoint(actor, epoch, sequence, state, stored);
         }
@@ -68,7 +62,8 @@ impl Hosting {
             let state = Payload(state.clone());
             let request = |stored| RoutingMsg::Checkpoint { actor, epoch, sequence, state, stored };
             let held = service.call(request).timeout(CHECKPOINT_TIMEOUT).await;
-            match if held.is_ok() { None } else { self.next_home(actor, home).await } {
+            let Err(error) = &held else { break held };
+            match self.next_home(actor, home, error).await {
                 Some(next) => home = next,
                 None => break held,
             }
@@ -82,27 +77,19 @@ impl Hosting {
         }
     }
 
-    /// Waits for the node that takes the tree of an actor over, if its `home` is leaving or has gone.
-    async fn next_home(&self, actor: ActorId, home: NodeId) -> Option<NodeId> {
-        let began = Instant::now();
-        while began.elapsed() < NEXT_HOME_TIMEOUT || self.routing.expects_successor(actor, home) {
-            let (now, is_on_cluster) = self.running().get(&actor).map(|run| {
-                (run.home, run.position.as_ref().is_some_and(|it| it.is_on_cluster()))
-            })?;
-            let stays =
-                |it: &Member| it.node == home && it.standing == Standing::Alive && !it.draining;
-            let home_stays = || {
-                began.elapsed() > GOSSIP_DELAY
-                    && self.peers.link(home).is_some()
-                    && self.peers.members().iter().any(stays)
-            };
-            if now != home {
-                return Some(now);
-            } else if !is_on_cluster || home_stays() {
-                return None;
-            }
-            tokio::time::sleep(LOOK_AGAIN).await;
+    /// Returns the node to which a checkpoint is sent again after this error. A child of a tree on the cluster waits
+    /// until it has been adopted or has ended.
+    async fn next_home(&self, actor: ActorId, home: NodeId, error: &CallError) -> Option<NodeId> {
+        let position = self.running().get(&actor)?.position.clone()?;
+        position.is_on_cluster().then_some(())?;
+        let may_be_dying = matches!(
+            error,
+            CallError::Unknown(Lost::Disconnected) | CallError::Rejected(Why::Stopped)
+        );
+        if may_be_dying {
+            self.peers.hears_soon(|| self.peers.membership.is_gone(home)).await;
         }
-        None
+        self.peers.until(|| self.home_of(actor) != Some(home) || !self.is_orphan(actor)).await;
+        self.home_of(actor).filter(|next| *next != home || may_be_dying)
     }
 }

@@ -27,7 +27,6 @@ use tokio::time::Instant;
 
 use crate::Node;
 use crate::hosting::{HostedRun, Hosting};
-use crate::members::member::{Member, Standing};
 use mobula_decisions::placement::{BUNDLE_KIND, Request, Where, placeable};
 
 /// The number of actors of a drained node that may move at the same time.
@@ -208,9 +207,6 @@ impl Hosting {
     /// Whether an actor cannot move yet, because it is starting or its tree is being taken over (DR-4).
     fn expects_movable(&self) -> bool {
         let me = self.peers.id;
-        let stays = |it: &Member| {
-            it.node != me && it.standing == Standing::Alive && !it.draining && !it.is_visitor()
-        };
         let runs = Vec::from_iter(self.running().iter().filter(|(_, run)| run.moves).map(
             |(actor, run)| {
                 let is_on_cluster = run.position.as_ref().is_some_and(|it| it.is_on_cluster());
@@ -219,7 +215,7 @@ impl Hosting {
         ));
         let is_orphan = |(actor, home)| self.routing.expects_successor(actor, home);
         runs.into_iter().any(|(is_starting, child)| is_starting || child.is_some_and(is_orphan))
-            && self.peers.members().iter().any(stays)
+            && self.peers.members().iter().any(|it| it.node != me && it.stays())
     }
 
     /// Returns the actors here that their homes would start elsewhere.

@@ -157,6 +157,18 @@ impl Hosting {
         hosted.control.is_some() && self.books().ledger.is_running(actor, hosted.epoch)
     }
 
+    /// Whether the home of a hosted actor is gone, or has released its tree.
+    pub(crate) fn is_orphan(&self, actor: ActorId) -> bool {
+        let running = self.running();
+        let Some(HostedRun { home, position, .. }) = running.get(&actor) else { return false };
+        let (home, tree) = (*home, position.as_ref().map(|position| position.tree.key()));
+        drop(running);
+        match tree {
+            Some(tree) => self.routing.has_vacated(home, tree),
+            None => self.peers.membership.is_gone(home),
+        }
+    }
+
     pub(crate) fn running(&self) -> MutexGuard<'_, HashMap<ActorId, HostedRun>> {
         self.running.lock()
     }

@@ -3,6 +3,8 @@
 use mobula_actors::id::{NodeId, PeerKey};
 use serde::{Deserialize, Serialize};
 
+use crate::routing::roots::TreeKey;
+
 /// The identity of a named tree. It stays the same when the tree is started again.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct TreeId {
@@ -19,6 +21,12 @@ pub(crate) struct TreePosition {
     pub(crate) child: String,
     /// The node incarnation that created the actor.
     pub(crate) made_by: NodeId,
+}
+
+impl TreeId {
+    pub(crate) fn key(&self) -> TreeKey {
+        TreeKey::of(&self.name)
+    }
 }
 
 impl TreePosition {

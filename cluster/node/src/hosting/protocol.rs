@@ -130,6 +130,10 @@ impl NodeProtocol for HostingMsg {
         }
     }
 
+    fn is_giving_up(from: NodeId, hosting: &Hosting) -> bool {
+        hosting.routing.roots.has_released_any(from)
+    }
+
     async fn handle(self, from: NodeId, hosting: Arc<Hosting>) {
         match self {
             Self::Reserve { reservation, actor, epoch, kind, demand, verdict } => {
@@ -338,9 +342,7 @@ impl Hosting {
         }
         let hosted = self.running().get(&actor).map(|hosted| (hosted.home, hosted.epoch));
         match hosted {
-            Some((home, _))
-                if home != from && !(is_successor && self.peers.membership.is_gone(home)) =>
-            {
+            Some((home, _)) if home != from && !(is_successor && self.is_orphan(actor)) => {
                 Err(Violation::NotHome(actor))
             }
             hosted => Ok(hosted.map(|(_, epoch)| epoch)),

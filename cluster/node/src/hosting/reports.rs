@@ -58,7 +58,7 @@ impl Watch for HostWatch {
             Notice::Checkpoint { actor, epoch, sequence, state, stored } => {
                 let checkpoint = Checkpoint { actor, epoch, sequence, state, stored };
                 let home = hosting.home_of(actor).unwrap_or(self.home);
-                hosting.hand_over(home, checkpoint);
+                hosting.send_home(home, checkpoint);
             }
             _ => {}
         }

@@ -17,7 +17,7 @@ impl Hosting {
             && !self.leaving.swap(true, Ordering::SeqCst)
             && let Some(trees) = self.trees.get().and_then(Weak::upgrade)
         {
-            trees.release_trees();
+            trees.step_down_all();
         }
     }
 }

@@ -40,6 +40,15 @@ impl Peers {
         requested != Requested::Failed
     }
 
+    /// Returns whether there is a link to a node, and requests one otherwise.
+    pub(crate) fn ensure_link(&self, node: NodeId) -> bool {
+        let is_linked = self.link(node).is_some();
+        if !is_linked {
+            self.request_link(node);
+        }
+        is_linked
+    }
+
     /// Returns the link to a node, after opening it if that is done on demand.
     pub(crate) async fn open_link(&self, node: NodeId, within: Duration) -> Option<Link> {
         let opened = async {

@@ -44,6 +44,13 @@ impl Member {
     pub fn is_visitor(&self) -> bool {
         has_visitor_label(&self.labels)
     }
+
+    /// Whether the cluster can rely on it for lasting work: it is alive and not suspected, and neither draining nor a
+    /// visitor.
+    #[must_use]
+    pub fn stays(&self) -> bool {
+        self.standing == Standing::Alive && !self.draining && !self.is_visitor()
+    }
 }
 
 /// The state of a node in the view of another node.

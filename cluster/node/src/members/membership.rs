@@ -30,7 +30,7 @@ use mobula_net::{Lane, Message, NetError};
 /// How long another node may take to list the members that it knows.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node waits for its own view to confirm a death that another node reported.
-const GONE_WITHIN: Duration = Duration::from_secs(2);
+const NEWS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Membership {
     pub(super) me: NodeId,
@@ -292,10 +292,9 @@ impl Peers {
         })
     }
 
-    /// Waits a short time for an incarnation to be declared dead, and returns whether it was.
-    pub(crate) async fn is_soon_gone(&self, node: NodeId) -> bool {
-        let gone = self.until(|| self.membership.is_gone(node));
-        tokio::time::timeout(GONE_WITHIN, gone).await.is_ok()
+    /// Waits a short time for news that another node has had first, such as a death. Returns whether it has arrived.
+    pub(crate) async fn hears_soon(&self, has_arrived: impl Fn() -> bool) -> bool {
+        tokio::time::timeout(NEWS_TIMEOUT, self.until(has_arrived)).await.is_ok()
     }
 
     /// Steps the machine once and carries out everything that follows.

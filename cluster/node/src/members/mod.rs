@@ -17,7 +17,7 @@ pub(crate) mod member;
 pub(crate) mod membership;
 pub(crate) mod peer_events;
 pub(crate) mod peers;
-mod previous_release;
+pub(crate) mod previous_release;
 pub(crate) mod protocol;
 pub(crate) mod quorum;
 pub(crate) mod records;

@@ -125,6 +125,7 @@ mod tests {
             epoch,
             Restart::Permanent,
             Some(supervisor),
+            None,
         );
         ordered.unwrap();
         assert!(cluster.routing.children.started(ours.actor, epoch, there));

@@ -8,6 +8,7 @@ use mobula_actors::{Exit, SpawnError};
 
 use crate::hosting::protocol::HostingMsg;
 use crate::routing::Routing;
+use crate::routing::roots::TreeKey;
 
 /// A placement that has not succeeded yet. If it is dropped, a run that may have started is asked
 /// to end (L-1), and nodes that look for an actor that never started are informed that it does not
@@ -26,8 +27,9 @@ pub(crate) struct PendingStart {
 impl PendingStart {
     /// Records the order of a run.
     pub(crate) fn ordered(routing: &Arc<Routing>, order: &Order) -> Result<Self, SpawnError> {
-        let Order { id: actor, epoch, restart, watch, .. } = order;
-        routing.children.ordered(*actor, *epoch, *restart, watch.clone())?;
+        let Order { id: actor, epoch, restart, watch, path, .. } = order;
+        let tree = path.as_ref().map(|path| TreeKey::of(&path.tree));
+        routing.children.ordered(*actor, *epoch, *restart, watch.clone(), tree)?;
         let (actor, epoch, routing) = (*actor, *epoch, routing.clone());
         Ok(Self { routing, actor, epoch, at: None, alive: false, finished: false })
     }

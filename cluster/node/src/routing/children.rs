@@ -7,7 +7,7 @@
 //! - **H-2** The end of a run is reported once, to the supervisor of the child.
 //! - **H-3** A report about a run that is older than the newest requested one changes nothing.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use crate::access::authority::Violation;
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Changes;
 use crate::routing::Routing;
+use crate::routing::roots::TreeKey;
 
 /// Requests for the location of one child that can wait. Beyond this number, the requesting nodes try again
 /// later.
@@ -56,6 +57,8 @@ struct Child {
     /// The newest run that has ended.
     ended: Epoch,
     watch: Option<Arc<dyn Watch>>,
+    /// Its tree, if that has a name.
+    tree: Option<TreeKey>,
     restart: Restart,
     /// Whether a new run was expected at the last end.
     restarting: bool,
@@ -89,6 +92,7 @@ impl Child {
             starting: true,
             ended: Epoch(0),
             watch: None,
+            tree: None,
             restart,
             restarting: true,
             was_moved: false,
@@ -149,6 +153,7 @@ impl Children {
         epoch: Epoch,
         restart: Restart,
         watch: Option<Arc<dyn Watch>>,
+        tree: Option<TreeKey>,
     ) -> Result<(), SpawnError> {
         let mut children = self.children();
         if children.len() >= CHILDREN_MAX && !children.contains_key(&actor) {
@@ -159,7 +164,7 @@ impl Children {
         let child = children.entry(actor).or_insert_with(|| Child::new(epoch, restart));
         child.restart = restart;
         let (last, monitors) = child.prepare_run(epoch);
-        child.watch = watch;
+        (child.watch, child.tree) = (watch, tree);
         drop(children);
         let exit = Exit::Fenced(epoch);
         let down = Down { actor, epoch: last, exit, restarting: true };
@@ -268,6 +273,22 @@ impl Children {
         if let Some(child) = child {
             child.end(actor, Exit::NoProc);
         }
+    }
+
+    /// Removes the children of a tree that gets another home. Returns them, each with its current run.
+    pub(super) fn release(&self, tree: TreeKey) -> Vec<(ActorId, Option<(NodeId, Epoch)>)> {
+        let released = Vec::from_iter(self.children().extract_if(|_, it| it.tree == Some(tree)));
+        let release = |(actor, child): (ActorId, Child)| {
+            answer(child.waiting, Located::Between(child.epoch));
+            (actor, child.node.map(|node| (node, child.epoch)))
+        };
+        released.into_iter().map(release).collect()
+    }
+
+    /// Returns the nodes that have children of a tree.
+    pub(crate) fn hosts_of(&self, tree: TreeKey) -> BTreeSet<NodeId> {
+        let children = self.table();
+        children.values().filter(|child| child.tree == Some(tree)).flat_map(|it| it.host).collect()
     }
 
     /// Returns the newest run of a child that was ordered.

@@ -6,7 +6,8 @@
 //! [`backlog`] counts the frames that wait for a full connection, and [`shapes`] checks that both nodes
 //! have compatible versions of a protocol ([`shape_exchange`]). [`encodings`] chooses between
 //! positions and names. [`mail`] carries the messages that follow an actor. [`answers`] sends what cannot be refused,
-//! and [`outbox`] holds frames while a connection is being opened.
+//! and [`outbox`] holds frames while a connection is being opened. When a home is gone, [`roots`] says whether its trees
+//! continue, and [`successors`] which nodes to ask instead.
 
 mod answers;
 pub(crate) mod backlog;
@@ -24,6 +25,7 @@ pub(crate) mod outbound;
 mod outbox;
 pub(crate) mod protocol;
 mod receive_credit;
+pub(crate) mod roots;
 pub(crate) mod route_cache;
 pub(crate) mod routes;
 pub(crate) mod shape_exchange;
@@ -50,6 +52,7 @@ use self::credit::{CREDIT_START, SendCredit};
 use self::frames::{CREDIT, CreditHead};
 use self::outbox::Outbox;
 use self::receive_credit::{CreditGrant, ReceiveCredit};
+use self::roots::RootTable;
 use self::route_cache::RouteCache;
 use self::routes::{Route, Routes};
 use self::shapes::Shapes;
@@ -86,6 +89,7 @@ pub(crate) struct Routing {
     pub(crate) shapes: Shapes,
     pub(crate) backlog: Backlog,
     pub(crate) children: Arc<Children>,
+    pub(crate) roots: RootTable,
     pub(crate) successors: Successors,
     outbox: Outbox,
     route_cache: RouteCache,
@@ -115,6 +119,7 @@ impl Routing {
             shapes: Shapes::default(),
             backlog: Backlog::default(),
             children: Arc::new(Children::new(changes.clone())),
+            roots: RootTable::default(),
             successors: Successors::default(),
             outbox: Outbox::default(),
             route_cache: RouteCache::new(changes.clone()),
@@ -262,6 +267,7 @@ impl Routing {
 
 impl PeerEvents for Routing {
     fn joined(&self, peer: NodeId) {
+        self.announce_roots_to_newcomer(peer);
         self.announce_successions_to([peer]);
         self.settle_outbox(peer);
     }
@@ -293,6 +299,7 @@ impl PeerEvents for Routing {
         self.calls.fail_all(peer);
         self.cancellations.node_is_gone(peer);
         self.successors.node_is_gone(peer);
+        self.forget_roots(peer);
     }
 }
 

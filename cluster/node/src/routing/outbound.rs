@@ -212,7 +212,7 @@ impl Routing {
         if let Some(found) = self.children.find(to.actor) {
             return found;
         }
-        if to.home == self.peers.id {
+        if self.is_only_home(to.home) {
             // This node is the home and has the latest information: if it has no such child, the actor has
             // ended.
             return if to.node == self.peers.id {

@@ -7,9 +7,11 @@ use mobula_actors::{Exit, Payload, Reply, SpawnBoxed, protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::access::authority::Violation;
+use crate::members::previous_release::entries_of_hand_over;
 use crate::protocol::NodeProtocol;
 use crate::routing::Routing;
 use crate::routing::children::Located;
+use crate::routing::roots::Announcement;
 
 /// Messages about the locations and the runs of actors.
 #[derive(Serialize, Deserialize)]
@@ -21,14 +23,16 @@ pub(crate) enum RoutingMsg {
     Moved { actor: ActorId, known: Reply<()> },
     /// A run of an actor whose home is the receiver has ended.
     Ended { actor: ActorId, epoch: Epoch, exit: Exit, known: Reply<()> },
-    /// The sender has taken over a supervision tree of an incarnation that is dead.
+    /// The sender has taken over a supervision tree of an incarnation that is gone or has released it.
     Succeeded { of: NodeId, known: Reply<()> },
     /// The state of an actor whose home is the receiver.
     Checkpoint { actor: ActorId, epoch: Epoch, sequence: u64, state: Payload, stored: Reply<()> },
     /// Is answered when the receiver has read all that the sender has put on the call lane before.
     Flush { read: Reply<()> },
-    /// The sender is about to leave, and other nodes continue its trees, whose children have these origins.
+    /// Only for release 0.4.0: the sender is about to leave, and the children with these origins will get another home.
     HandOver { origins: Vec<u64> },
+    /// The entries of the sender in the table of roots have changed.
+    Roots { entries: Announcement, known: Reply<()> },
 }
 
 protocol!(RoutingMsg = "mobula.routing/1", cold);
@@ -41,11 +45,12 @@ impl NodeProtocol for RoutingMsg {
             Self::Ended { actor, epoch, .. } | Self::Checkpoint { actor, epoch, .. } => {
                 routing.children.is_host(from, *actor, *epoch)
             }
-            // That it succeeds another node is believed once that one is dead (HE-1).
+            // That it succeeds another node is believed once that one is gone or leaving (HE-1).
             Self::Locate { .. }
             | Self::Moved { .. }
             | Self::Succeeded { .. }
             | Self::HandOver { .. }
+            | Self::Roots { .. }
             | Self::Flush { .. } => Ok(()),
         }
     }
@@ -53,7 +58,11 @@ impl NodeProtocol for RoutingMsg {
     async fn handle(self, from: NodeId, routing: Arc<Routing>) {
         match self {
             Self::Locate { actor, next, reply } => routing.answer_locate(actor, next, reply),
-            Self::HandOver { origins } => routing.record_hand_over(from, origins),
+            Self::HandOver { origins } => routing.record_roots(from, entries_of_hand_over(origins)),
+            Self::Roots { entries, known } => {
+                routing.record_roots(from, entries);
+                known.send(());
+            }
             Self::Flush { read } => read.send(()),
             Self::Moved { actor, known } => {
                 routing.moved(from, actor);
@@ -67,7 +76,9 @@ impl NodeProtocol for RoutingMsg {
                 let runtime = routing.peers.system.runtime().clone();
                 runtime.spawn_boxed(async move {
                     // Without an answer the sender asks again.
-                    if routing.peers.is_soon_gone(of).await && routing.successors.enter(of, from) {
+                    let is_vacated = routing.peers.hears_soon(|| routing.may_have_successors(of));
+                    if is_vacated.await && routing.successors.enter(of, from) {
+                        routing.peers.changed.notify_waiters();
                         known.send(());
                     }
                 });

@@ -17,6 +17,7 @@ use crate::members::peers::origin_of;
 use crate::routing::Routing;
 use crate::routing::children::Located;
 use crate::routing::protocol::RoutingMsg;
+use crate::routing::roots::TreeKey;
 
 /// Routes in the cache. The oldest ones are dropped first.
 pub const ROUTES_MAX: usize = 65_536;
@@ -99,7 +100,7 @@ impl Routing {
 
     /// Asks the home of an actor, or the successors of that home, for its location, and stores the answer.
     pub(crate) fn locate(&self, to: Address) {
-        if to.home == self.peers.id || to.actor.number == 0 || !self.locating(to.actor) {
+        if self.is_only_home(to.home) || to.actor.number == 0 || !self.locating(to.actor) {
             return;
         }
         let Some(routing) = self.arc() else { return };
@@ -161,26 +162,43 @@ impl Routing {
         let control = exported.map(|exported| exported.control()).filter(never_moves);
         match control.filter(|control| !control.has_ended()) {
             Some(control) => reply.send(Located::At(self.peers.id, control.epoch())),
+            // A successor may have it.
+            None if !self.is_only_home(self.peers.id) && self.children.find(actor).is_none() => {
+                reply.send(Located::Between(Epoch(0)));
+            }
             None => self.children.locate(actor, next, reply),
         }
     }
 
+    /// Whether `home` is this node, and all actors that name it as their home are still its children.
+    pub(super) fn is_only_home(&self, home: NodeId) -> bool {
+        home == self.peers.id && !self.roots.has_released_any(home)
+    }
+
+    /// Gives up the children of a tree that this node passes on, and keeps only the routes to them.
+    pub(crate) fn release_children(&self, tree: TreeKey) {
+        for (actor, run) in self.children.release(tree) {
+            let route = run.map_or(Route::Unknown, |(node, epoch)| Route::At(node, epoch));
+            self.routes().learn(actor, route);
+        }
+    }
+
+    /// An actor has ended only if all its possible homes say so, and no further one is about to appear.
     async fn ask_where(&self, actor: ActorId, homes: &[NodeId]) -> Option<Route> {
-        let mut route = None;
+        let mut has_ended = !homes.is_empty() && !self.may_be_in_vacant_tree(actor);
         for home in homes {
-            let Some(home) = self.peers.module(*home) else { continue };
+            let home = self.peers.module(*home)?;
             match home.call(|reply| RoutingMsg::Locate { actor, next: true, reply }).await {
                 Ok(Located::At(node, epoch)) => return Some(Route::At(node, epoch)),
-                // Another successor may have the actor.
-                Ok(Located::Ended) => route = Some(Route::Ended(Instant::now())),
-                // This answer belongs to a request without `next`.
-                Ok(Located::Between(_)) => {}
+                Ok(Located::Ended) => {}
+                Ok(Located::Between(_)) => has_ended = false,
                 Err(why) => {
-                    tracing::debug!(target: "mobula::node", %actor, %why, "the home of an actor did not answer")
+                    tracing::debug!(target: "mobula::node", %actor, %why, "the home of an actor did not answer");
+                    has_ended = false;
                 }
             }
         }
-        route
+        has_ended.then(|| Route::Ended(Instant::now()))
     }
 }
 

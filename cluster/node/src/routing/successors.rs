@@ -5,11 +5,9 @@
 //! to start them, must find the node that has taken its place.
 //!
 //! Invariants:
-//! - **HE-1** An incarnation has successors only after it is dead.
+//! - **HE-1** An incarnation has successors only after it is gone or has released a tree.
 //! - **HE-2** A node learns of a successor before that successor asks it to start or end an actor that
 //!   the dead incarnation created.
-//! - **HE-3** A root that leaves in order tells its peers that it will have a successor, so that they wait for
-//!   a slow election.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -25,11 +23,8 @@ use crate::routing::protocol::RoutingMsg;
 
 /// Dead incarnations whose successors a node remembers.
 const SUCCESSIONS_MAX: usize = 1_024;
-/// How long after the death of a home a successor may still announce itself. Until then, messages to the
-/// actors of that home wait within their deadlines.
+/// How long messages wait for a successor of a dead home, unless its tree is known to continue.
 pub const SUCCESSION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for a root that has handed its trees over (HE-3). Their children end after this time without a root.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first pause before an announcement is repeated; it doubles each time.
 const ANNOUNCE_AGAIN_MIN: Duration = Duration::from_millis(100);
 /// The longest pause between two announcements.
@@ -42,8 +37,6 @@ pub(crate) struct Successors {
     successions: Mutex<BTreeMap<u64, Succession>>,
     /// When a successor has recently died, by the same keys. The next one may be about to announce itself.
     vacancies: Mutex<HashMap<u64, Instant>>,
-    /// The roots that have handed their trees over and have no successor yet, by the same keys.
-    hand_overs: Mutex<HashMap<u64, NodeId>>,
 }
 
 /// The successors of a dead incarnation, stored by the origin of the actors that it created.
@@ -56,11 +49,10 @@ struct Succession {
 }
 
 impl Successors {
-    /// Records that `successor` has taken over a tree of `of`, which is dead (HE-1). Returns false if too
+    /// Records that `successor` has taken over a tree of `of`, which is gone or leaving (HE-1). Returns false if too
     /// many incarnations are remembered already.
     pub(crate) fn enter(&self, of: NodeId, successor: NodeId) -> bool {
         let origin = origin_of(of);
-        self.hand_overs.lock().remove(&origin);
         let mut successions = self.successions();
         if successions.len() >= SUCCESSIONS_MAX && !successions.contains_key(&origin) {
             return false;
@@ -133,12 +125,19 @@ impl Successors {
 impl Routing {
     /// The nodes to ask where an actor is.
     pub(crate) fn homes(&self, to: &Address) -> Vec<NodeId> {
-        if !self.peers.membership.is_gone(to.home) {
+        if !self.may_have_successors(to.home) {
             return vec![to.home];
         }
-        let mut successors = self.successors.all(to.actor);
-        successors.retain(|successor| !self.peers.membership.is_gone(*successor));
-        successors
+        let mut homes = self.successors.all(to.actor);
+        homes.retain(|successor| *successor != to.home);
+        homes.push(to.home);
+        homes.retain(|home| !self.peers.membership.is_gone(*home));
+        homes
+    }
+
+    /// HE-1.
+    pub(super) fn may_have_successors(&self, home: NodeId) -> bool {
+        self.peers.membership.is_gone(home) || self.roots.has_released_any(home)
     }
 
     /// Whether the location of an actor can be learned: from its home, or from a successor of its home,
@@ -156,33 +155,7 @@ impl Routing {
         let membership = &self.peers.membership;
         membership.is_gone_since_less_than(home, SUCCESSION_TIMEOUT)
             || (membership.is_gone(home)
-                && (self.successors.is_expected(actor) || self.is_handed_over(actor)))
-    }
-
-    /// Tells the connected nodes that the actors with these origins will get another home (HE-3).
-    pub(crate) fn announce_hand_over(&self, origins: &BTreeSet<u64>) {
-        for node in self.peers.linked() {
-            let origins = origins.iter().copied().collect();
-            self.peers.tell(node, RoutingMsg::HandOver { origins });
-        }
-    }
-
-    /// Records such an announcement, as far as there is room.
-    pub(super) fn record_hand_over(&self, root: NodeId, origins: Vec<u64>) {
-        let mut hand_overs = self.successors.hand_overs.lock();
-        hand_overs.retain(|_, root| self.is_hand_over_open(*root));
-        let room = SUCCESSIONS_MAX - hand_overs.len();
-        hand_overs.extend(origins.into_iter().take(room).map(|origin| (origin, root)));
-    }
-
-    fn is_handed_over(&self, actor: ActorId) -> bool {
-        let root = self.successors.hand_overs.lock().get(&actor.origin).copied();
-        root.is_some_and(|root| self.is_hand_over_open(root))
-    }
-
-    fn is_hand_over_open(&self, root: NodeId) -> bool {
-        let membership = &self.peers.membership;
-        !membership.is_gone(root) || membership.is_gone_since_less_than(root, HAND_OVER_TIMEOUT)
+                && (self.successors.is_expected(actor) || self.may_be_in_continued_tree(actor)))
     }
 
     /// Notifies `node` of all incarnations that this node succeeds, and returns whether it has confirmed them
@@ -257,7 +230,7 @@ mod tests {
         assert!(successors.all(actor).is_empty() && successors.is_expected(actor));
     }
 
-    /// HE-1. See `is_soon_gone` for a request that comes too early.
+    /// HE-1.
     #[test]
     fn a_successor_is_known_until_it_is_dead_and_their_number_is_limited() {
         let successors = Successors::default();

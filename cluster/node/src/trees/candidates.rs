@@ -2,24 +2,16 @@
 //! that their own declaration of the tree no longer has.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use futures::future::join_all;
 use mobula_actors::id::NodeId;
 use mobula_decisions::council::{COUNCIL_MEMBERS_MIN, Council, Input};
 use mobula_decisions::machine::SharedSort;
 
-use tokio::sync::OwnedRwLockWriteGuard;
-use tokio::time::timeout;
-
 use crate::members::member::{Member, Standing};
-use crate::routing::successors::SUCCESSION_TIMEOUT;
+use crate::routing::roots::{RootEntry, TreeKey};
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
-use crate::trees::root::{LOOK_AGAIN, TreeRoot};
-
-/// How long a root that leaves waits for the children that it is starting.
-const STARTS_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::trees::root::TreeRoot;
 
 impl Trees {
     /// Whether this node knows, for each of these nodes, which kinds it hosts or that it is gone.
@@ -42,6 +34,9 @@ impl Trees {
             // The lock is held so that `require_kind` cannot be undone by an outdated list.
             let kinds = root.kinds.lock();
             self.step_council(&id, Input::Eligible(self.other_hosts(&members, &root, &kinds)));
+            if let Some(entry) = self.own_entry(&id).filter(|entry| !entry.is_released) {
+                self.publish_root(&id, entry.origins, &members);
+            }
         }
     }
 
@@ -71,42 +66,37 @@ impl Trees {
         Ok(())
     }
 
-    /// Waits until other nodes can continue the trees whose roots are here without the vote of this node.
-    /// The roots start no child until the result is dropped.
-    pub(crate) async fn hand_over(&self) -> Vec<OwnedRwLockWriteGuard<()>> {
-        let taken_over = async {
-            while self.councils.is_between_roots(|node| self.peers.membership.is_living(*node)) {
-                tokio::time::sleep(LOOK_AGAIN).await;
-            }
-        };
-        // The election may need the vote of this node, or make it the root.
-        let _ = timeout(SUCCESSION_TIMEOUT, taken_over).await;
-        let roots = self.councils.roots().into_iter();
-        // A start that waits for room would never end, and it finds none if all nodes are leaving.
-        let patience = if self.peers.are_all_leaving() { LOOK_AGAIN } else { STARTS_TIMEOUT };
-        let starts = roots.map(|(root, _)| timeout(patience, root.starts.clone().write_owned()));
-        let paused = join_all(starts).await.into_iter().flatten().collect();
-        self.look_for_members();
-        let ruled = self.councils.ruled();
-        for id in &ruled {
-            self.change_council(id, Council::hand_over);
-        }
-        join_all(ruled.iter().map(|id| self.councils.flush(id))).await;
-        self.announce_hand_over(&ruled);
-        paused
+    /// Returns the member of a council that is first in line to continue its tree without this node.
+    pub(super) fn successor(&self, id: &CouncilId, members: &[Member]) -> Option<NodeId> {
+        let successors = self.councils.read(id, Council::successors)?;
+        let stays = |node: &NodeId| members.iter().any(|it| it.node == *node && it.stays());
+        successors.into_iter().find(stays)
     }
 
-    /// Has the peers wait for the next roots of those trees that other nodes can continue (HE-3).
-    fn announce_hand_over(&self, trees: &[CouncilId]) {
-        let mut living = self.peers.membership.living();
-        living.retain(|node| *node != self.peers.id);
-        let can_elect =
-            |council: &Council<NodeId>| council.could_elect(|node| living.contains(node));
-        let continued = trees.iter().filter(|id| self.councils.read(id, can_elect) == Some(true));
-        let origins = BTreeSet::from_iter(continued.flat_map(|id| self.recorded_origins(id)));
-        if !origins.is_empty() && !self.peers.are_all_leaving() {
-            self.routing.announce_hand_over(&origins);
+    /// Enters this node into the table of roots. `origins` are those of the children that it continues.
+    pub(super) fn publish_root(&self, id: &CouncilId, origins: BTreeSet<u64>, members: &[Member]) {
+        let Some((term, _)) = self.councils.read(id, Council::root) else { return };
+        let has_successors = self.successor(id, members).is_some();
+        let entry = RootEntry {
+            founded: self.founded(id),
+            term,
+            origins,
+            has_successors,
+            is_released: false,
+        };
+        self.routing.publish_root(TreeKey::of(&id.name), Some(entry));
+    }
+
+    /// Removes this node from the table of roots, unless its entry belongs to a later tree of the same name.
+    pub(super) fn unpublish_root(&self, id: &CouncilId) {
+        if self.own_entry(id).is_some() {
+            self.routing.publish_root(TreeKey::of(&id.name), None);
         }
+    }
+
+    fn own_entry(&self, id: &CouncilId) -> Option<RootEntry> {
+        let entry = self.routing.roots.entry(TreeKey::of(&id.name), self.peers.id);
+        entry.filter(|entry| entry.founded.id == id.started)
     }
 
     fn other_hosts(
@@ -122,9 +112,7 @@ impl Trees {
         };
         let hosts = members.iter().filter(|member| {
             member.node != self.peers.id
-                && member.standing == Standing::Alive
-                && !member.draining
-                && !member.is_visitor()
+                && member.stays()
                 && kinds.iter().all(|kind| member.kinds.contains(kind) || has_dropped(member, kind))
         });
         let mut hosts: Vec<NodeId> = hosts.map(|member| member.node).collect();

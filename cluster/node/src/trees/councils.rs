@@ -45,8 +45,8 @@ pub(crate) type Held = Box<dyn FnOnce() + Send>;
 pub(crate) struct Councils {
     seats: Mutex<BTreeMap<CouncilId, CouncilSeat>>,
     rescheduled: Notify,
-    /// A council has committed a write.
-    committed: Notify,
+    /// Notified when a council has changed, or a root has adopted its children.
+    pub(super) changed: Notify,
     /// Another node can join a council, or can no longer do so.
     candidates: Notify,
 }
@@ -96,12 +96,24 @@ impl Councils {
         seats.iter().filter(|(_, seat)| which(seat)).map(|(id, _)| id.clone()).collect()
     }
 
-    /// Returns the trees whose roots are on this node, with their terms.
-    pub(crate) fn roots(&self) -> Vec<(Arc<TreeRoot>, u64)> {
-        let seats = self.seats();
-        let tree_root =
-            |seat: &CouncilSeat| Some((seat.tree_root.clone()?, seat.council.stamp().term));
-        seats.values().filter_map(tree_root).collect()
+    /// Returns the councils of running trees that this node belongs to.
+    pub(super) fn occupied(&self) -> Vec<CouncilId> {
+        self.all(|seat| !seat.council.is_out())
+    }
+
+    /// Returns the roots on this node.
+    pub(crate) fn roots(&self) -> Vec<Arc<TreeRoot>> {
+        self.seats().values().filter_map(|seat| seat.tree_root.clone()).collect()
+    }
+
+    /// Ends the term of the root here. The hosts send the checkpoints that it has not confirmed to the next one.
+    pub(super) fn resign(&self, id: &CouncilId) {
+        let unconfirmed = self.seats().get_mut(id).map(|seat| {
+            seat.council.resign();
+            std::mem::take(&mut seat.waiting)
+        });
+        drop(unconfirmed);
+        self.changed.notify_waiters();
     }
 
     /// Whether this node is the elected root of a tree and has not been replaced.
@@ -138,11 +150,11 @@ impl Councils {
         };
         let flushed = async {
             loop {
-                let committed = self.committed.notified();
+                let changed = self.changed.notified();
                 if self.read(id, is_flushed).unwrap_or(true) {
                     return;
                 }
-                committed.await;
+                changed.await;
             }
         };
         if tokio::time::timeout(FLUSH_TIMEOUT, flushed).await.is_err() {
@@ -201,19 +213,6 @@ impl Councils {
         trees.filter(is_running).map(Council::root).max()
     }
 
-    /// Whether one of the trees is about to get a new root, or has not started on this node yet.
-    pub(crate) fn is_between_roots(&self, lives: impl Fn(&NodeId) -> bool) -> bool {
-        self.seats().values().any(|CouncilSeat { council, tree_root, .. }| {
-            let is_starting = || {
-                tree_root
-                    .as_ref()
-                    .is_none_or(|root| root.tree().is_none() && !root.has_stepped_down())
-            };
-            let is_vacant = || !lives(&council.root().1) && council.could_elect(&lives);
-            !council.is_out() && if council.rules() { is_starting() } else { is_vacant() }
-        })
-    }
-
     /// Adds a council if there is none for this id. Returns `false` if the limit is reached.
     fn admit(&self, id: &CouncilId, council: impl FnOnce() -> Council<NodeId>) -> bool {
         let mut seats = self.seats();
@@ -260,7 +259,59 @@ impl Trees {
                 "cannot join another council: this node is in {COUNCILS_MAX} already; use fewer trees with more children"
             );
         }
-        self.step_council(id, Input::Said(from, message));
+        let is_succession = matches!(message, Message::Ask { .. })
+            && self.root_of_council(id).is_some_and(|root| self.is_released_by(root, id));
+        self.change_council(id, |council, now, out| {
+            if is_succession {
+                council.expect_root_to_leave();
+            }
+            council.handle(now, Input::Said(from, message), out);
+        });
+    }
+
+    /// Returns the newest root that this node knows as a member of a council. It may be dead.
+    pub(super) fn root_of_council(&self, id: &CouncilId) -> Option<NodeId> {
+        self.councils.read(id, |council| (!council.is_out()).then(|| council.root().1))?
+    }
+
+    /// Waits until a condition about councils and members holds.
+    pub(super) async fn until_council(&self, holds: impl Fn() -> bool) {
+        loop {
+            let (council, members) =
+                (self.councils.changed.notified(), self.peers.changed.notified());
+            if holds() {
+                return;
+            }
+            tokio::select! {
+                () = council => {}
+                () = members => {}
+            }
+        }
+    }
+
+    /// Lets the roots here whose councils have lost their quorum go on without the dead members, if most nodes of the
+    /// cluster answer. A root that those members may have elected is then in a minority, which will not remain.
+    fn repair_councils(self: &Arc<Self>) {
+        let stuck = self.councils.all(|seat| seat.council.lacks_quorum());
+        if stuck.is_empty() || self.peers.membership.is_fenced() {
+            return;
+        }
+        let trees = self.clone();
+        self.peers.system.runtime().spawn_boxed(async move {
+            if trees.peers.most_are_there().await.is_err() {
+                return;
+            }
+            for id in stuck
+                .iter()
+                .filter(|id| trees.councils.read(id, Council::lacks_quorum) == Some(true))
+            {
+                tracing::warn!(
+                    target: "mobula::node", tree = id.name,
+                    "most nodes that stored a tree are gone, so its root copies it to others"
+                );
+                trees.change_council(id, Council::drop_dead_members);
+            }
+        });
     }
 
     /// Whether a message brings code into a council, or is meant for one that has some. The node that
@@ -347,15 +398,17 @@ impl Trees {
                 }
                 Output::Elected(term) => self.take_over(id.clone(), term),
                 Output::Deposed(term) => self.depose(id, term),
-                Output::Held(_) => self.councils.committed.notify_waiters(),
-                Output::Closed => {}
+                Output::Held(_) => {}
+                Output::Closed => self.unpublish_root(id),
             }
         }
+        self.councils.changed.notify_waiters();
     }
 
     /// Ends the root on this node because a newer root has replaced it.
     fn depose(&self, id: &CouncilId, term: u64) {
         let tree_root = self.councils.seats().get_mut(id).and_then(|seat| seat.tree_root.take());
+        self.unpublish_root(id);
         if let Some(tree_root) = tree_root {
             tracing::warn!(
                 target: "mobula::node", tree = id.name, term,
@@ -390,11 +443,14 @@ impl Trees {
                 () = &mut second => {
                     second.set(self.peers.each_second.notified());
                     self.look_for_members();
+                    self.repair_councils();
+                    self.end_duplicates();
                     self.follow_declarations();
                     self.end_pauses_for_drains(&mut draining);
                     self.expire_retained(SystemTime::now());
                 }
                 () = self.councils.candidates.notified() => self.look_for_members(),
+                () = self.routing.roots.announced.notified() => self.end_duplicates(),
                 () = tokio::time::sleep(rest.unwrap_or_default()), if rest.is_some() => {}
                 () = rescheduled => continue,
             }

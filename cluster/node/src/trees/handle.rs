@@ -62,7 +62,7 @@ impl Node {
     #[must_use]
     pub fn cluster_tree(&self, name: impl Into<String>) -> ClusterTree {
         let trees = self.cluster().map(|cluster| Arc::downgrade(&cluster.trees));
-        ClusterTree { trees: trees.unwrap_or_default(), name: name.into() }
+        ClusterTree::new(trees.unwrap_or_default(), name.into())
     }
 }
 
@@ -136,8 +136,12 @@ impl ClusterTree {
         self.ask(within, |reply| RootRequest::Stop(timeout, reply)).await
     }
 
+    pub(super) fn new(trees: Weak<Trees>, name: String) -> Self {
+        Self { trees, name }
+    }
+
     /// Sends an idempotent request until the current root answers it.
-    async fn ask<T: Send + 'static>(
+    pub(super) async fn ask<T: Send + 'static>(
         &self,
         timeout: Duration,
         request: impl Fn(Reply<T>) -> RootRequest,

@@ -5,14 +5,16 @@
 //! the next root. [`root`] starts the tree or takes it over; the [`orphans`] are children that continue
 //! until then. Through a [`handle`], any node sends [`requests`] to the current root. The root makes [`updates`]
 //! when the [`declarations`] of the nodes have [`changes`]. The checkpoint of a child that such an update
-//! removes is [`retained`].
+//! removes is [`retained`]. A node that is [`leaving`] passes its trees on, and [`duplicates`] of a tree end.
 
 mod candidates;
 pub(crate) mod changes;
 pub(crate) mod claims;
 pub(crate) mod councils;
 mod declarations;
+mod duplicates;
 pub(crate) mod handle;
+mod leaving;
 pub(crate) mod lines;
 mod new_start;
 pub(crate) mod orphans;
@@ -91,6 +93,6 @@ impl PeerEvents for Trees {
     }
 
     fn fenced(&self) {
-        self.release_trees();
+        self.step_down_all();
     }
 }

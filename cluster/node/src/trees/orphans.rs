@@ -7,16 +7,15 @@
 //! - **OP-1** An orphan ends after [`ORPHAN_GRACE`], or as soon as its tree has started without it,
 //!   unless it has been adopted. An orphan that a dead root started after that asks the living
 //!   root.
-//! - **OP-2** Only a run whose home is dead is adopted, and only if it is still active or waits to move.
-//!   From then on, its
-//!   end and its checkpoints are reported to the new home.
+//! - **OP-2** Only a run whose home is gone or has released its tree is adopted, and only if it is still active or
+//!   waits to move. From then on, its end and its checkpoints are reported to the new home.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use mobula_actors::carrier::Carrier;
+use mobula_actors::carrier::{Address, Carrier};
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Order, Request, Started, TreePath};
 use mobula_actors::{Exit, SpawnBoxed, SpawnError};
@@ -32,14 +31,12 @@ use crate::placing::pending_start::PendingStart;
 use crate::routing::HostedActors;
 use crate::routing::children::Located;
 use crate::routing::protocol::RoutingMsg;
+use crate::routing::roots::ORPHAN_GRACE;
 use crate::trees::Trees;
 use crate::trees::protocol::TreeMsg;
 use crate::trees::stored_spec::StoredSpec;
 
-/// How long actors continue after their home has died, so that their tree can find them again.
-pub const ORPHAN_GRACE: Duration = Duration::from_secs(30);
-/// How long a starting tree waits for the nodes that its own node is to join, and then for their
-/// answers about its orphans.
+/// How long a starting tree waits for the answer of a node about its orphans.
 const FOUND_WITHIN: Duration = Duration::from_secs(3);
 /// The same for a node that is connected, and so only slow. Without its answer, its orphans are replaced.
 const SLOW_HOST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,16 +83,13 @@ impl Hosting {
         hosted.map(|(actor, hosted)| (*actor, hosted.epoch)).collect()
     }
 
-    /// Returns the hosted actors with this home that belong to trees on the cluster, each with the
-    /// name of its tree.
-    fn on_cluster_from(&self, home: NodeId) -> Vec<(String, ActorId, Epoch)> {
+    /// Returns the hosted actors with this home that belong to trees on the cluster.
+    fn on_cluster_from(&self, home: NodeId) -> Vec<(ActorId, Epoch)> {
         let running = self.running();
-        let hosted = running.iter().filter(|(_, hosted)| hosted.home == home);
-        let in_tree = hosted.filter_map(|(actor, hosted)| {
-            let tree = &hosted.position.as_ref()?.tree;
-            tree.founder.is_none().then(|| (tree.name.clone(), *actor, hosted.epoch))
+        let hosted = running.iter().filter(|(_, hosted)| {
+            hosted.home == home && hosted.position.as_ref().is_some_and(|it| it.is_on_cluster())
         });
-        in_tree.collect()
+        hosted.map(|(actor, hosted)| (*actor, hosted.epoch)).collect()
     }
 
     /// Returns the runs of a tree on this node that can be adopted, each with its home.
@@ -119,6 +113,9 @@ impl Hosting {
         let continues = hosted.has_moved || self.is_running(actor, hosted);
         if continues {
             hosted.home = successor;
+        }
+        if hosted.sending {
+            self.peers.changed.notify_waiters();
         }
         if hosted.has_moved {
             let report = self.clone().report_end(successor, actor, epoch, Exit::Drained);
@@ -214,22 +211,23 @@ impl Trees {
     pub(crate) async fn orphans_here(&self, tree: &TreeId, after: Option<&str>) -> Vec<Orphan> {
         let homes: BTreeSet<NodeId> =
             self.hosting.running_of(tree).into_iter().map(|(home, _)| home).collect();
-        join_all(homes.into_iter().map(|home| self.peers.is_soon_gone(home))).await;
+        let key = tree.key();
+        self.peers
+            .hears_soon(|| homes.iter().all(|home| self.routing.has_vacated(*home, key)))
+            .await;
         let mut orphans = self.hosting.running_of(tree);
         orphans.retain(|(home, orphan)| {
-            after.is_none_or(|after| *orphan.child > *after) && self.peers.membership.is_gone(*home)
+            after.is_none_or(|after| *orphan.child > *after) && self.routing.has_vacated(*home, key)
         });
         orphans.shared_sort_by(|(_, a), (_, b)| a.child.cmp(&b.child));
         orphans.truncate(ORPHANS_PER_ANSWER);
         orphans.into_iter().map(|(_, orphan)| orphan).collect()
     }
 
-    /// Assigns a new home to an active run on this node if the old home is dead (OP-2).
+    /// Assigns a new home to an active run on this node if it is an orphan (OP-2).
     pub(crate) fn adopt_here(&self, successor: NodeId, actor: ActorId, epoch: Epoch) -> bool {
-        let home = self.hosting.home_of(actor);
-        let dead = home.is_some_and(|home| self.peers.membership.is_gone(home));
         let is_permitted = !self.hosting.runs_code(actor) || self.peers.has_code_right(successor);
-        dead && is_permitted && self.hosting.adopt(successor, actor, epoch)
+        self.hosting.is_orphan(actor) && is_permitted && self.hosting.adopt(successor, actor, epoch)
     }
 
     /// Ends the orphans that a tree has not adopted by the time it has started (OP-1).
@@ -275,8 +273,9 @@ impl Trees {
         let mut looks = tokio::time::interval(ROOT_CHECK_INTERVAL);
         while !self.hosting.hosted_from(home).is_empty() {
             looks.tick().await;
-            for (tree, actor, epoch) in self.hosting.on_cluster_from(home) {
-                if self.is_replaced(&tree, actor, epoch).await {
+            for (actor, epoch) in self.hosting.on_cluster_from(home) {
+                let address = Address { actor, epoch, node: self.peers.id, home };
+                if self.hosting.is_orphan(actor) && self.is_replaced(address).await {
                     self.hosting.end_hosted(actor, Some(epoch), Exit::Fenced(epoch.next()), true);
                     self.hosting.retire_hosted(actor, epoch);
                 }
@@ -284,23 +283,17 @@ impl Trees {
         }
     }
 
-    /// Whether the root of a tree knows another run of this actor. A root that knows no run may not
-    /// have looked for it yet.
-    async fn is_replaced(&self, tree: &str, actor: ActorId, epoch: Epoch) -> bool {
-        let root = self.find_tree(tree).await.filter(|root| !self.peers.membership.is_gone(*root));
-        let located = match root {
-            Some(root) if root == self.peers.id => {
-                let here = (self.peers.id, epoch);
-                return matches!(self.routing.children.find(actor), Some(Ok(run)) if run != here);
+    /// Whether a successor of its home knows another run of an orphan. One that knows no run may not have looked for
+    /// it yet.
+    async fn is_replaced(&self, orphan: Address) -> bool {
+        let Address { actor, epoch, node, .. } = orphan;
+        for home in self.routing.homes(&orphan).into_iter().filter_map(|it| self.peers.module(it)) {
+            let answer = home.call(|reply| RoutingMsg::Locate { actor, next: false, reply }).await;
+            if let Ok(Located::At(newest_node, newest)) = answer {
+                return (newest_node, newest) != (node, epoch);
             }
-            Some(root) => self.peers.module(root).map(|service| {
-                service.call(|reply| RoutingMsg::Locate { actor, next: false, reply })
-            }),
-            None => None,
-        };
-        let Some(asked) = located else { return false };
-        let answer = asked.timeout(FOUND_WITHIN).await;
-        matches!(answer, Ok(Located::At(node, newest)) if (node, newest) != (self.peers.id, epoch))
+        }
+        false
     }
 
     /// Returns the position of a child in its named tree, to be sent to other nodes.

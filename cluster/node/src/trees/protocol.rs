@@ -38,6 +38,10 @@ pub(crate) enum TreeMsg {
     Declaration { id: CouncilId, spec: Reply<Option<Payload>> },
     /// Asks for the retained checkpoints of the trees whose roots are on the receiver.
     Retained(Reply<Vec<RetainedState>>),
+    /// Asks a root to take the sender, which is about to leave, out of its council.
+    Withdraw { id: CouncilId, done: Reply<()> },
+    /// The sender has resigned as the root, and names the receiver as its successor.
+    Pass { id: CouncilId, adopted: Reply<()> },
 }
 
 protocol!(TreeMsg = "mobula.trees/1", cold);
@@ -47,8 +51,8 @@ impl NodeProtocol for TreeMsg {
 
     fn check(&self, _: NodeId, _: &Trees) -> Result<(), Violation> {
         match self {
-            // Statements about other nodes only take effect once those nodes are dead (HE-1, OP-2),
-            // and a member of a council speaks for itself.
+            // Statements about other nodes only take effect once those nodes are gone or have released a tree
+            // (HE-1, OP-2), and a member of a council speaks for itself.
             Self::Find { .. }
             | Self::Claim { .. }
             | Self::Orphans { .. }
@@ -57,6 +61,8 @@ impl NodeProtocol for TreeMsg {
             | Self::Declared { .. }
             | Self::Declaration { .. }
             | Self::Retained(_)
+            | Self::Withdraw { .. }
+            | Self::Pass { .. }
             | Self::Root { .. } => Ok(()),
         }
     }
@@ -91,7 +97,15 @@ impl NodeProtocol for TreeMsg {
             Self::Retained(reply) => reply.send(trees.retained_here()),
             Self::Root { name, request } => {
                 let runtime = trees.peers.system.runtime().clone();
-                runtime.spawn_boxed(async move { trees.answer(&name, request).await });
+                runtime.spawn_boxed(async move { trees.answer(from, &name, request).await });
+            }
+            Self::Withdraw { id, done } => {
+                let runtime = trees.peers.system.runtime().clone();
+                runtime.spawn_boxed(async move { trees.let_withdraw(&id, from, done).await });
+            }
+            Self::Pass { id, adopted } => {
+                let runtime = trees.peers.system.runtime().clone();
+                runtime.spawn_boxed(async move { trees.receive_tree(&id, from, adopted).await });
             }
         }
     }

@@ -11,6 +11,8 @@ use mobula_supervision::PreviousChild;
 use serde::{Deserialize, Serialize};
 
 use crate::access::code::is_code_kind;
+use crate::members::boot::unix_ms;
+use crate::routing::roots::Founded;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
 use crate::trees::retained::retained_kinds;
@@ -21,6 +23,8 @@ use crate::trees::stored_spec::{StoredChild, StoredSpec, decode_with_args};
 const ADDED: &str = "added/";
 /// The same for the identities of all children.
 const IDENTITY: &str = "child/";
+/// The key of the time at which the tree was founded.
+const FOUNDED: &str = "founded";
 
 /// A child that was added at run time.
 #[derive(Serialize, Deserialize)]
@@ -80,13 +84,15 @@ impl Trees {
         }
     }
 
-    /// Returns the origins in the ids of the recorded children.
-    pub(super) fn recorded_origins(&self, id: &CouncilId) -> BTreeSet<u64> {
-        let decode = |council: &Council<NodeId>| {
-            let identities = council.facts(IDENTITY).flat_map(|bytes| postcard::from_bytes(bytes));
-            identities.map(|identity: Identity| identity.actor.origin).collect()
-        };
-        self.councils.read(id, decode).unwrap_or_default()
+    /// Records that a tree is founded now.
+    pub(super) fn record_founding(&self, id: &CouncilId) {
+        self.step_council(id, Input::Write(FOUNDED.into(), encoded(&unix_ms())));
+    }
+
+    /// Returns when a tree was founded. One without that record counts as older than all others.
+    pub(super) fn founded(&self, id: &CouncilId) -> Founded {
+        let unix_ms = self.councils.fact(id, FOUNDED).and_then(|it| postcard::from_bytes(&it).ok());
+        Founded { unix_ms: unix_ms.unwrap_or(0), id: id.started }
     }
 
     /// Records the spec of a child that was added at run time. The caller has checked that it fits.

@@ -10,6 +10,7 @@ use mobula_supervision::{ChildState, Tree};
 use serde::{Deserialize, Serialize};
 
 use crate::trees::Trees;
+use crate::trees::duplicates::DuplicateState;
 use crate::trees::lines::{TREE_LINES_MAX, TreeLine, line};
 
 /// The state of a tree on the cluster.
@@ -38,10 +39,11 @@ pub(crate) enum RootRequest {
     SpecDiffers(Reply<Option<String>>),
     Retry(Reply<bool>),
     DeleteRetained(String, Reply<()>),
+    Retain(DuplicateState, Reply<()>),
 }
 
 impl Trees {
-    pub(crate) async fn answer(&self, name: &str, request: RootRequest) {
+    pub(crate) async fn answer(&self, from: NodeId, name: &str, request: RootRequest) {
         let Some((id, root)) = self.councils.root_named(name) else { return };
         let Some(tree) = root.tree() else { return };
         // The handle of a root that has stepped down answers as if the tree were empty.
@@ -68,6 +70,7 @@ impl Trees {
                 let is_stored = self.councils.flush(&id).await;
                 reply_if(reply, (), || is_stored && is_current());
             }
+            RootRequest::Retain(state, reply) => self.retain_duplicate(&id, from, state, reply),
             RootRequest::Stop(timeout, reply) => {
                 tree.stop(timeout).await;
                 if is_current() {

@@ -93,11 +93,9 @@ impl Trees {
     /// Retains the checkpoint of a child that is about to be removed, if it has one.
     pub(super) fn retain(&self, id: &CouncilId, child: &StoredChild) {
         let Some(state) = self.councils.fact(id, &state_of(&child.id)) else { return };
-        let expires = SystemTime::now() + RETENTION;
-        let header = Header { child: child.id.clone(), kind: child.kind.clone(), expires };
-        let fact = [encoded(&header), state].concat();
+        let (key, fact) = retained_fact(&child.id, &child.kind, state);
         // The limit of the council does not apply, since the checkpoint is there twice only for a moment.
-        self.step_council(id, Input::Write(key_of(&child.id, &child.kind), fact.into()));
+        self.step_council(id, Input::Write(key, fact));
     }
 
     /// Returns the retained checkpoint of a child.
@@ -151,6 +149,13 @@ impl Trees {
 /// Returns the kinds of the children whose checkpoints these records retain.
 pub(super) fn retained_kinds(charter: &Charter<NodeId>) -> impl Iterator<Item = String> {
     charter.facts(RETAINED).flat_map(split).map(|(header, _)| header.kind)
+}
+
+/// Returns the key and the fact under which a checkpoint is retained from now on.
+pub(super) fn retained_fact(child: &str, kind: &str, state: Bytes) -> (String, Bytes) {
+    let expires = SystemTime::now() + RETENTION;
+    let header = Header { child: child.to_owned(), kind: kind.to_owned(), expires };
+    (key_of(child, kind), [encoded(&header), state].concat().into())
 }
 
 /// The id of a child has no slash, so no two pairs have the same key.

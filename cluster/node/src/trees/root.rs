@@ -10,7 +10,7 @@
 //! - **RE-4** Too many restarts do not end a program's tree, and with it the council: the root only pauses.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use tokio::sync::RwLock;
 
 use crate::hosting::position::TreeId;
+use crate::members::peers::origin_of;
 use crate::members::quorum::Minority;
 use crate::placing::{NodeSpawner, Placer};
 use crate::trees::Trees;
@@ -63,7 +64,13 @@ pub(crate) struct TreeRoot {
     pub(super) declarers: Mutex<BTreeMap<NodeId, BTreeSet<String>>>,
     pub(super) following: Mutex<Following>,
     /// Each start holds this for reading. A root that is about to leave holds it for writing (RE-3).
-    pub(super) starts: Arc<RwLock<()>>,
+    pub(super) starts: RwLock<()>,
+    /// The number of running children that this root has yet to adopt.
+    unadopted: AtomicUsize,
+    /// Whether it is giving way to an older tree of the same name.
+    pub(super) is_yielding: AtomicBool,
+    /// The epoch with which the supervisor is fenced if the root steps down.
+    next_epoch: Epoch,
     tree: OnceLock<Tree>,
     /// Whether another node continues the tree. If so, events at this root do not end any children.
     has_stepped_down: AtomicBool,
@@ -71,14 +78,18 @@ pub(crate) struct TreeRoot {
 
 impl TreeRoot {
     /// `all` is `spec` with the children that were added at run time.
-    fn new(spec: StoredSpec, all: &StoredSpec) -> Arc<Self> {
+    fn new(spec: StoredSpec, all: &StoredSpec, term: u64) -> Arc<Self> {
         Arc::new(Self {
             kinds: Mutex::new(all.kinds()),
             spec: Mutex::new(Arc::new(spec)),
             children: Mutex::default(),
             declarers: Mutex::default(),
             following: Mutex::default(),
-            starts: Arc::default(),
+            starts: RwLock::default(),
+            // The children have not been looked for yet.
+            unadopted: AtomicUsize::new(usize::MAX),
+            is_yielding: AtomicBool::new(false),
+            next_epoch: Epoch::before_term(term + 1).next(),
             tree: OnceLock::new(),
             has_stepped_down: AtomicBool::new(false),
         })
@@ -115,9 +126,14 @@ impl TreeRoot {
     }
 
     /// Ends the root without its children (RE-2).
-    fn step_down(&self, newer: Epoch) {
+    pub(super) fn step_down(&self) {
         self.has_stepped_down.store(true, Ordering::SeqCst);
-        self.fence(newer);
+        self.fence(self.next_epoch);
+    }
+
+    /// Whether this root is the home of all children that it has found running.
+    pub(super) fn has_adopted(&self) -> bool {
+        self.unadopted.load(Ordering::SeqCst) == 0
     }
 }
 
@@ -149,10 +165,18 @@ impl Placer {
 }
 
 impl Trees {
-    /// Releases the trees that other nodes continue (RE-2).
-    pub(crate) fn release_trees(&self) {
-        for (root, term) in self.councils.roots() {
-            root.step_down(Epoch::before_term(term + 1).next());
+    /// Ends the roots on this node, and leaves their children to the next ones (RE-2).
+    pub(crate) fn step_down_all(&self) {
+        self.councils.roots().iter().for_each(|root| root.step_down());
+    }
+
+    /// Counts adoptions that a root has made, or has given up.
+    pub(super) fn count_adopted(&self, root: &TreeRoot, count: usize) {
+        let counted = |left: usize| Some(left.saturating_sub(count));
+        // The function always returns a value.
+        let _ = root.unadopted.fetch_update(Ordering::SeqCst, Ordering::SeqCst, counted);
+        if root.has_adopted() {
+            self.councils.changed.notify_waiters();
         }
     }
 
@@ -168,7 +192,7 @@ impl Trees {
         if std::mem::replace(known, draining).is_superset(known) {
             return;
         }
-        for tree in roots.iter().filter_map(|(root, _)| root.tree().cloned()) {
+        for tree in roots.iter().filter_map(|root| root.tree().cloned()) {
             self.peers.system.runtime().spawn_boxed(async move {
                 tree.end_pause().await;
             });
@@ -250,7 +274,7 @@ impl Placer {
             let why = format!("its node reaches {seen} of {known} nodes, and {others}");
             return Err(SuperviseError::Bound(why));
         }
-        let root = TreeRoot::new(stored.clone(), &stored);
+        let root = TreeRoot::new(stored.clone(), &stored, 1);
         let founded = match claimed.redeem(|| trees.found_council(&id, root.clone())) {
             Ok(founded) => founded,
             Err(node) => return exists(node).await,
@@ -266,6 +290,7 @@ impl Placer {
         if spec.is_fixed() {
             root.following.lock().settle();
         }
+        trees.record_founding(&id);
         self.announce(&id, &stored).await;
         let orphans = trees.find_orphans_of(&name, &stored).await;
         let former = previous_children(&orphans);
@@ -319,9 +344,21 @@ impl Placer {
         let trees = &self.trees;
         let spawner = RootSpawner::new(NodeSpawner(self.clone()), id.clone(), root.clone(), stored);
         let spec = if stored.is_internal() { spec } else { spec.with_pauses() };
-        let tree = resume(&trees.peers.system, Arc::new(spawner), spec, former).await?;
+        let origins = former.iter().map(|child| child.actor.origin);
+        let origins = origins.chain([origin_of(trees.peers.id)]).collect();
+        trees.publish_root(id, origins, &trees.peers.members());
+        let running = former.iter().filter(|child| child.run.is_some()).count();
+        root.unadopted.store(running, Ordering::SeqCst);
+        trees.councils.changed.notify_waiters();
+        let tree = resume(&trees.peers.system, Arc::new(spawner), spec, former).await;
+        // The spec may no longer have all of them.
+        trees.count_adopted(root, running);
+        let tree = tree?;
         // This is the only place that sets it.
         let _ = root.tree.set(tree.clone());
+        if root.has_stepped_down() {
+            root.step_down();
+        }
         tree.replicate_with(Replicas { trees: Arc::downgrade(trees), id: id.clone() });
         let (ended, weak) = (tree.clone(), Arc::downgrade(trees));
         let (id, root) = (id.clone(), root.clone());
@@ -336,7 +373,7 @@ impl Placer {
         Ok(tree)
     }
 
-    /// Continues a tree whose root has died. Failed attempts are repeated as long as this node is
+    /// Continues a tree whose root has died or resigned. Failed attempts are repeated as long as this node is
     /// the elected root.
     pub(crate) async fn take_over(self: Arc<Self>, id: CouncilId, term: u64) {
         let (mut wait, mut inherited) = (RETRY_MIN, Vec::new());
@@ -376,7 +413,7 @@ impl Placer {
         }
         let mut stored = spec.clone();
         trees.restore_added(id, &mut stored);
-        let root = TreeRoot::new(spec, &stored);
+        let root = TreeRoot::new(spec, &stored, term);
         // The members stay until this root has asked what they declare.
         let members = trees.councils.read(id, |council| council.concerns()).unwrap_or_default();
         root.declarers.lock().extend(members.into_iter().map(|member| (member, BTreeSet::new())));

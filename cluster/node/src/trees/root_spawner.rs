@@ -201,13 +201,17 @@ impl Spawner for RootSpawner {
     fn start(&self, request: Request) -> BoxFuture<'static, Result<Started, SpawnError>> {
         let this = self.clone();
         Box::pin(async move {
-            let starts = this.root.starts.clone();
-            let _keeps_the_root_here = starts.read().await;
+            let _keeps_the_root_here = this.root.starts.read().await;
             if this.root.has_stepped_down() {
                 return Err(SpawnError::Stopping);
             }
+            let is_adoption = request.order.adopted_from.is_some();
             let Started { child, reference } = this.start_and_record(request).await?;
-            Ok(Started { child: Arc::new(RootChild { child, root: this.root }), reference })
+            if is_adoption {
+                this.trees().count_adopted(&this.root, 1);
+            }
+            let child = Arc::new(RootChild { child, root: this.root.clone() });
+            Ok(Started { child, reference })
         })
     }
 

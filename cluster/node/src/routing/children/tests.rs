@@ -18,7 +18,7 @@ impl Watch for Supervised {
 
 fn order(children: &Children, epoch: u64) {
     let watch: Arc<dyn Watch> = Arc::new(Supervised);
-    children.ordered(actor(1), Epoch(epoch), Restart::Transient, Some(watch)).unwrap();
+    children.ordered(actor(1), Epoch(epoch), Restart::Transient, Some(watch), None).unwrap();
 }
 
 fn watched(children: &Children) -> Receiver<Down> {
@@ -88,7 +88,7 @@ fn monitors_of_runs_elsewhere_are_removed_together() {
 #[test]
 fn the_children_of_a_home_are_limited() {
     let children = Children::default();
-    let order = |number| children.ordered(actor(number), Epoch(1), Restart::Temporary, None);
+    let order = |number| children.ordered(actor(number), Epoch(1), Restart::Temporary, None, None);
     for number in 0..CHILDREN_MAX as u64 {
         order(number).unwrap();
     }

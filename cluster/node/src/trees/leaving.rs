@@ -1,0 +1,157 @@
+//! Takes a node that stops out of its councils, and passes its trees on. `docs/internals/succession.md` has the steps.
+//!
+//! Each step waits for a fact. If a node fails meanwhile, the leaving one stops after [`LEAVE_TIMEOUT`] at the latest,
+//! and the councils continue as after its death.
+//!
+//! Invariants:
+//! - **LV-1** A member leaves only when its council no longer needs its vote.
+//! - **LV-2** A root steps down only when the council and the hosts of the children know that it has released the tree.
+//!   It leaves when its successor has adopted the children.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use mobula_actors::Reply;
+use mobula_actors::id::NodeId;
+use mobula_decisions::council::Council;
+use tokio::time::timeout;
+
+use crate::routing::roots::{RootEntry, TreeKey};
+use crate::trees::Trees;
+use crate::trees::councils::CouncilId;
+use crate::trees::protocol::TreeMsg;
+use crate::trees::root::TreeRoot;
+
+/// How long a node that stops waits for the other members of its councils.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a root that leaves waits for the children that it is starting.
+const STARTS_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Trees {
+    /// Returns when the trees that this node stores can continue without it.
+    pub(crate) async fn leave_councils(&self) {
+        let seats = self.councils.occupied();
+        let left = join_all(seats.iter().map(|id| self.leave_council(id)));
+        tokio::select! {
+            biased;
+            () = self.peers.fenced() => {}
+            left = timeout(LEAVE_TIMEOUT, left) => if left.is_err() {
+                tracing::warn!(
+                    target: "mobula::node",
+                    "this node leaves before its trees have been passed on: check that the other nodes are reachable"
+                );
+            },
+        }
+    }
+
+    /// Takes a member out of a council whose root is here, and answers when that is done (LV-1).
+    pub(super) async fn let_withdraw(&self, id: &CouncilId, member: NodeId, done: Reply<()>) {
+        if self.councils.rules(id) {
+            self.change_council(id, |council, now, out| council.withdraw(now, member, out));
+            self.councils.flush(id).await;
+        }
+        done.send(());
+    }
+
+    /// Continues a tree that its root passes to this node, and answers when the children have been adopted (LV-2).
+    pub(super) async fn receive_tree(&self, id: &CouncilId, from: NodeId, adopted: Reply<()>) {
+        if self.root_of_council(id) != Some(from) || !self.is_released_by(from, id) {
+            return;
+        }
+        self.change_council(id, Council::stand_for_leaving_root);
+        let is_decided = || match self.root_of_council(id) {
+            Some(root) if root == self.peers.id => self.has_adopted(id),
+            root => root != Some(from),
+        };
+        if timeout(LEAVE_TIMEOUT, self.until_council(is_decided)).await.is_ok() {
+            adopted.send(());
+        }
+    }
+
+    pub(super) fn is_released_by(&self, root: NodeId, id: &CouncilId) -> bool {
+        self.routing.roots.has_released(root, TreeKey::of(&id.name))
+    }
+
+    async fn leave_council(&self, id: &CouncilId) {
+        loop {
+            self.until_council(|| !self.is_between_roots(id)).await;
+            let Some(root) = self.root_of_council(id) else { return };
+            if root == self.peers.id {
+                let Some(tree_root) = self.councils.tree_root(id) else { return };
+                return self.pass_on(id, &tree_root).await;
+            }
+            if let Some(module) = self.peers.module(root).filter(|_| self.takes_withdrawals(root)) {
+                // A root that does not answer is dead, or is about to be declared so.
+                let _ = module.call(|done| TreeMsg::Withdraw { id: id.clone(), done }).await;
+            }
+            if !self.is_between_roots(id) && self.root_of_council(id) == Some(root) {
+                return;
+            }
+        }
+    }
+
+    fn takes_withdrawals(&self, root: NodeId) -> bool {
+        self.peers.membership.is_living(root) && !self.peers.is_of_previous_release(root)
+    }
+
+    /// Whether a tree is getting a new root, which may need the vote of this node, or may be this node.
+    fn is_between_roots(&self, id: &CouncilId) -> bool {
+        let Some(root) = self.root_of_council(id) else { return false };
+        let lives = |node: &NodeId| self.peers.membership.is_living(*node);
+        let is_unsettled = if root == self.peers.id {
+            !self.has_adopted(id)
+        } else {
+            (!lives(&root) || self.is_released_by(root, id))
+                && self.councils.read(id, |council| council.could_elect(lives)) == Some(true)
+        };
+        is_unsettled && !self.peers.are_all_leaving()
+    }
+
+    /// LV-2.
+    async fn pass_on(&self, id: &CouncilId, root: &TreeRoot) {
+        self.look_for_members();
+        self.change_council(id, |council, now, out| council.withdraw(now, self.peers.id, out));
+        // A start that waits for room would never end, and it finds none if all nodes are leaving.
+        let patience = if self.peers.are_all_leaving() { Duration::ZERO } else { STARTS_TIMEOUT };
+        let _no_starts = timeout(patience, root.starts.write()).await;
+        let is_released = self.councils.flush(id).await && self.release(id).await;
+        root.step_down();
+        if !is_released || self.peers.has_member_of_previous_release() {
+            return;
+        }
+        let successor = match self.councils.flush(id).await {
+            true => self.successor(id, &self.peers.members()),
+            false => None,
+        };
+        let Some(module) = successor.and_then(|node| self.peers.module(node)) else { return };
+        self.councils.resign(id);
+        self.routing.release_children(TreeKey::of(&id.name));
+        let passed = module.call(|adopted| TreeMsg::Pass { id: id.clone(), adopted });
+        if let Err(error) = passed.timeout(LEAVE_TIMEOUT).await {
+            tracing::debug!(target: "mobula::node", tree = id.name, %error, "a successor has not taken a tree");
+        }
+    }
+
+    /// Permits a successor to adopt the children, and waits until all whom that concerns know it. Returns `false` if
+    /// there is no successor.
+    async fn release(&self, id: &CouncilId) -> bool {
+        let tree = TreeKey::of(&id.name);
+        let has_successors = self.successor(id, &self.peers.members()).is_some();
+        let Some(entry) = self.routing.roots.entry(tree, self.peers.id) else { return false };
+        let entry = RootEntry { has_successors, is_released: has_successors, ..entry };
+        self.routing.publish_root(tree, Some(entry.clone()));
+        if !has_successors {
+            return false;
+        }
+        self.peers.announce_hand_over(&entry.origins);
+        let mut concerned: BTreeSet<NodeId> = self.routing.children.hosts_of(tree);
+        concerned.extend(self.councils.read(id, Council::concerns).unwrap_or_default());
+        self.peers.until(|| concerned.iter().all(|node| self.routing.roots.has_told(*node))).await;
+        true
+    }
+
+    fn has_adopted(&self, id: &CouncilId) -> bool {
+        self.councils.tree_root(id).is_some_and(|root| root.has_adopted())
+    }
+}

@@ -1,0 +1,183 @@
+//! A cluster has each tree once, and a planned change waits for facts and not for timers.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use futures::future::{join, join_all};
+use mobula::cluster::NodeBuilder;
+use mobula::node::limits::{FIRST_SEED_DELAY, JOIN_TIMEOUT_DEFAULT};
+use mobula::prelude::*;
+use mobula::testing::{PATIENCE, Program, SimulatedCluster, Simulation, all_see, eventually};
+use tokio::time::{sleep, timeout};
+
+use crate::add_nodes;
+
+const ADDRESSES: [&str; 3] = ["127.0.0.1:9001", "127.0.0.1:9002", "127.0.0.1:9003"];
+/// No timeout about ownership is this short, and neither is the pause before an election is repeated.
+const PROMPTLY: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Counter(u64);
+
+#[mobula::actor(kind = "test.counter")]
+impl Counter {
+    fn new(_name: String) -> Self {
+        Self(0)
+    }
+
+    #[stored]
+    pub fn count(&mut self) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+}
+
+fn simulate(test: impl AsyncFn(&SimulatedCluster) + Send + Sync + 'static) {
+    Simulation::new().seeds(0..2).repeat_first(0).run(test);
+}
+
+fn member_at(cluster: &SimulatedCluster, address: &str) -> NodeBuilder {
+    cluster.member().host::<Counter>().listen(address)
+}
+
+async fn singleton(node: &Node) -> ActorRef<CounterMsg> {
+    node.supervised(Counter::spec(String::new())).on_cluster("counter").await.unwrap()
+}
+
+fn tree_of(children: usize) -> SupervisorSpec {
+    let tree = Supervisor::spec(Strategy::OneForOne).named("counters").on_cluster();
+    (0..children)
+        .fold(tree, |tree, id| tree.child(id.to_string(), Counter::spec(String::new()).anywhere()))
+}
+
+async fn children_of(node: &Node, children: usize) -> Vec<ActorRef<CounterMsg>> {
+    let tree = node.cluster_tree("counters");
+    let child = async |id: usize| tree.child(&id.to_string()).await.unwrap().unwrap();
+    join_all((0..children).map(&child)).await
+}
+
+/// JN-1.
+#[test]
+fn only_the_first_seed_begins_a_cluster_and_the_others_join_it() {
+    simulate(async |cluster| {
+        let start =
+            async |address| member_at(cluster, address).join(ADDRESSES).start().await.unwrap();
+        let first = start(ADDRESSES[0]).await;
+        let counter = timeout(FIRST_SEED_DELAY + PROMPTLY, singleton(&first)).await.unwrap();
+        assert_eq!(counter.count().await, Ok(1));
+        first.stop().await;
+
+        let second = start(ADDRESSES[1]).await;
+        assert!(timeout(JOIN_TIMEOUT_DEFAULT / 2, singleton(&second)).await.is_err());
+        let first = start(ADDRESSES[0]).await;
+        let (one, other) = join(singleton(&first), singleton(&second)).await;
+        assert_eq!((one.count().await, other.count().await), (Ok(1), Ok(2)));
+    });
+}
+
+/// JN-1.
+#[test]
+fn a_node_whose_seed_is_still_waiting_waits_too() {
+    simulate(async |cluster| {
+        let old = member_at(cluster, ADDRESSES[0]).start().await.unwrap();
+        singleton(&old).await.count().await.unwrap();
+        let late = member_at(cluster, ADDRESSES[2]).join([ADDRESSES[1]]).start().await.unwrap();
+        let later = cluster.member().host::<Counter>().join([ADDRESSES[2]]).start().await.unwrap();
+        let start_seed = async {
+            sleep(JOIN_TIMEOUT_DEFAULT / 2).await;
+            member_at(cluster, ADDRESSES[1]).join([ADDRESSES[0]]).start().await.unwrap()
+        };
+        let (one, other, _seed) = tokio::join!(singleton(&late), singleton(&later), start_seed);
+        assert_eq!((one.count().await, other.count().await), (Ok(2), Ok(3)));
+    });
+}
+
+/// JN-1.
+#[test]
+fn a_host_serves_no_key_until_its_join_timeout_has_passed() {
+    simulate(async |cluster| {
+        let (began, join_timeout) = (Instant::now(), Duration::from_secs(20));
+        let host = cluster.member().host_keyed::<Counter>().join([ADDRESSES[0]]);
+        let host = host.join_timeout(join_timeout).start().await.unwrap();
+        assert_eq!(host.keyed::<Counter>("key").count().timeout(PATIENCE).await, Ok(1));
+        assert!((join_timeout..join_timeout + 2 * PROMPTLY).contains(&began.elapsed()));
+    });
+}
+
+/// DU-1.
+#[test]
+fn the_older_of_two_trees_remains_and_retains_the_checkpoints_of_the_other() {
+    simulate(async |cluster| {
+        let old = member_at(cluster, ADDRESSES[0]).start().await.unwrap();
+        let older = singleton(&old).await;
+        older.count().await.unwrap();
+        sleep(PROMPTLY).await;
+        let young = member_at(cluster, ADDRESSES[1]).start().await.unwrap();
+        let younger = singleton(&young).await;
+        for _ in 0..10 {
+            younger.count().await.unwrap();
+        }
+
+        let bridge = member_at(cluster, ADDRESSES[2]).join(ADDRESSES).start().await.unwrap();
+        all_see(&[old.clone(), young.clone(), bridge.clone()], 3).await;
+        let retained = eventually(async || young.retained_states().await.unwrap().pop()).await;
+        assert_eq!((&*retained.tree, &*retained.child), ("counter", "counter.duplicate"));
+        assert!(younger.count().await.is_err());
+        assert_eq!(singleton(&young).await.count().await, Ok(2));
+        let rescued = Counter::spec(String::new()).anywhere();
+        let rescued = old.tree("counter").await.unwrap().spawn("counter.duplicate", rescued).await;
+        assert_eq!(rescued.unwrap().count().await, Ok(11));
+    });
+}
+
+/// LV-2, RB-1, RB-2.
+#[test]
+fn a_rolling_replacement_lets_no_call_fail_and_waits_for_no_timer() {
+    const CHILDREN: usize = 12;
+    Simulation::new().seeds(0..6).repeat_first(0).run(async |cluster| {
+        let program = Program::new(|node| node.host::<Counter>()).with_tree(tree_of(CHILDREN));
+        let hosts = add_nodes(cluster, 1 + cluster.seed() as usize % 3, &program).await;
+        let client = cluster.add(&Program::new(|node| node)).await;
+        let counters = children_of(&client, CHILDREN).await;
+        let is_over = Cell::new(false);
+        let replace_all = async {
+            for host in &hosts {
+                cluster.add(&program).await;
+                let began = Instant::now();
+                cluster.drain(host).await;
+                assert!(began.elapsed() < 2 * PROMPTLY, "a drain took {:?}", began.elapsed());
+            }
+            sleep(PROMPTLY).await;
+            is_over.set(true);
+        };
+        let count = async |counter: &ActorRef<CounterMsg>| {
+            for expected in (1..).take_while(|_| !is_over.get()) {
+                assert_eq!(counter.count().timeout(PROMPTLY).await, Ok(expected));
+                sleep(Duration::from_millis(cluster.random_below(10))).await;
+            }
+        };
+        join(replace_all, join_all(counters.iter().map(&count))).await;
+    });
+}
+
+/// LV-1.
+#[test]
+fn a_tree_outlives_all_its_nodes_but_one_leaving_at_once() {
+    Simulation::new().seeds(0..8).repeat_first(0).run(async |cluster| {
+        let program = Program::new(|node| node.host::<Counter>()).with_tree(tree_of(2));
+        let mut leaving = add_nodes(cluster, 3 + cluster.random_below(3) as usize, &program).await;
+        let last = leaving.remove(1 + cluster.random_below(leaving.len() as u64 - 1) as usize);
+        let counters = children_of(&last, 2).await;
+        for counter in &counters {
+            assert_eq!(counter.count().await, Ok(1));
+        }
+        let drain = async |node| {
+            sleep(Duration::from_millis(cluster.random_below(20))).await;
+            cluster.drain(node).await;
+        };
+        join_all(leaving.iter().map(&drain)).await;
+        for counter in &counters {
+            assert_eq!(counter.count().await, Ok(2));
+        }
+    });
+}
