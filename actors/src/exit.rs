@@ -211,7 +211,7 @@ impl fmt::Display for Exit {
             Self::Killed => f.write_str("killed"),
             Self::InitFailed(fault) => write!(f, "start failed: {fault}"),
             Self::MaxIntensity => f.write_str("restarted too often"),
-            Self::NodeDead(node) => write!(f, "node {node} died"),
+            Self::NodeDead(node) => write!(f, "node {node} left or died"),
             Self::Fenced(epoch) => write!(f, "fenced by {epoch}"),
             Self::NoCapacity(why) => write!(f, "no capacity: {why}"),
             Self::NoProc => f.write_str("no such actor"),

@@ -87,10 +87,13 @@ fn a_panic_hook_that_hides_panics_fails_the_run() {
 }
 
 #[test]
-fn fastrand_differs_between_seeds() {
-    let failure =
-        Simulation::new().seeds(1..100).find_failure(async |_| assert!(fastrand::u8(..20) > 0));
-    assert!(failure.is_some_and(|failure| failure.seed > 1));
+fn fastrand_draws_true_with_some_seed() {
+    assert!(Simulation::new().find_failure(async |_| assert!(!fastrand::bool())).is_some());
+}
+
+#[test]
+fn fastrand_draws_false_with_some_seed() {
+    assert!(Simulation::new().find_failure(async |_| assert!(fastrand::bool())).is_some());
 }
 
 #[test]

@@ -231,14 +231,16 @@ impl Hub {
         self.links().map.values().cloned().collect()
     }
 
-    /// Waits until no link is left.
-    pub(super) async fn all_released(&self) {
+    /// Closes all links, also those that peers open meanwhile, and waits until none is left.
+    pub(super) async fn close_all(&self) {
         let mut released = std::pin::pin!(self.released.notified());
         loop {
             released.as_mut().enable();
-            if self.links().map.is_empty() {
+            let links = self.all_links();
+            if links.is_empty() {
                 return;
             }
+            links.iter().for_each(|link| link.close(End::Leave));
             released.as_mut().await;
             released.set(self.released.notified());
         }

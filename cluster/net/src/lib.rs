@@ -347,17 +347,14 @@ impl Net {
     /// Closes all links in order, and returns when all of them are reported disconnected. This
     /// takes little more than `close_timeout`.
     pub async fn stop(self) {
-        for link in self.hub.all_links() {
-            link.close(End::Leave);
-        }
         let farewell = self.hub.limits.close_timeout.saturating_mul(2);
-        if timeout(farewell, self.hub.all_released()).await.is_err() {
+        if timeout(farewell, self.hub.close_all()).await.is_err() {
             tracing::warn!(target: "mobula::net", "some peers did not close their connections in time");
         }
         drop(self.stop);
         if let Err(failed) = self.swarm.await {
             tracing::error!(target: "mobula::net", %failed, "the swarm task failed");
         }
-        self.hub.all_released().await;
+        self.hub.close_all().await;
     }
 }

@@ -48,6 +48,7 @@ impl Node {
             engine.stop();
             #[cfg(feature = "net")]
             if let Some(clustered) = &self.0.cluster {
+                clustered.cluster.peers.changed.notify_waiters();
                 clustered.leave().await;
             }
             self.0.end();

@@ -23,7 +23,7 @@ use mobula_node::keys::{Mail, actor_of_key, hash_of};
 use mobula_node::{Node, extension};
 use tokio::time::{Instant, sleep};
 
-use crate::keeper::Keeper;
+use crate::keeper::KeyCheckpoints;
 use crate::limits::VIEW_INTERVAL;
 use crate::protocol::{Entry, Leaver, Parcel, Request};
 use crate::sharding::{Backlog, Inbox, Place, Queued, Shard, shard_of};
@@ -69,7 +69,7 @@ impl<A: Kind> Shards<A> {
     }
 
     /// Lets the node that has claimed the shard store the latest checkpoint of a leaving key.
-    pub(crate) async fn confirm_state(&self, keeper: &Keeper) {
+    pub(crate) async fn confirm_state(&self, keeper: &KeyCheckpoints) {
         let promised = self.replicas.get(keeper.shard).promised;
         let Some(entry) = keeper.unconfirmed() else { return };
         let Some((term, owner)) = promised else { return };

@@ -21,7 +21,7 @@ use crate::sharding::Shard;
 use crate::shards::Replicas;
 use crate::subscriptions::Subscribers;
 
-pub(crate) struct Keeper {
+pub(crate) struct KeyCheckpoints {
     replicas: Arc<Replicas>,
     pub(crate) shard: Shard,
     pub(crate) key: String,
@@ -63,9 +63,9 @@ struct Writes {
 }
 
 /// Lists an actor as running in its shard, and ends it when dropped.
-pub(crate) struct Running(pub(crate) Arc<Keeper>);
+pub(crate) struct Running(pub(crate) Arc<KeyCheckpoints>);
 
-impl Keeper {
+impl KeyCheckpoints {
     /// Returns the checkpoint for a new run, and goes back to the reminders that were stored with it.
     pub(crate) fn restore(&self) -> Option<Bytes> {
         let replica = self.replicas.get(self.shard);
@@ -214,7 +214,7 @@ fn acknowledge(writes: &Mutex<Writes>, stored: Version) {
     acknowledged.into_iter().for_each(|(_, acknowledge)| acknowledge());
 }
 
-impl Watch for Keeper {
+impl Watch for KeyCheckpoints {
     fn notice(&self, notice: Notice) {
         match notice {
             Notice::Checkpoint { state, .. } if state.len() > STATE_BYTES_MAX => {
@@ -278,7 +278,7 @@ impl Running {
         let mut replica = replicas.get(shard);
         let since = replica.serving().filter(|held| !held.awaited.contains_key(&hash))?.since;
         let version = replica.next_version(key)?;
-        let keeper = Arc::new(Keeper {
+        let keeper = Arc::new(KeyCheckpoints {
             replicas: replicas.clone(),
             shard,
             key: key.to_owned(),
@@ -307,7 +307,7 @@ impl Drop for Running {
             control.retire();
             control.kill(Exit::Killed);
         }
-        let Keeper { replicas, shard, key, .. } = &*self.0;
+        let KeyCheckpoints { replicas, shard, key, .. } = &*self.0;
         let mut replica = replicas.get(*shard);
         replica.running.remove(&**key);
         replica.reschedule(key, self.0.retry_at());

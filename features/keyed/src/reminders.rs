@@ -11,7 +11,7 @@ use std::time::Duration;
 use mobula_actors::wire::stored;
 use mobula_actors::{ActorRef, Context, Engine, Kind, Protocol, RunState};
 
-use crate::keeper::Keeper;
+use crate::keeper::KeyCheckpoints;
 use crate::limits::{REMINDER_BYTES_MAX, RETRY_PAUSE};
 use crate::protocol::{Millis, Reminder, millis, now};
 
@@ -135,11 +135,14 @@ fn set<A: Kind>(
     Ok(())
 }
 
-fn with_keeper<A: Kind, R>(ctx: &Context<A>, change: impl FnOnce(&Keeper) -> R) -> Option<R> {
+fn with_keeper<A: Kind, R>(
+    ctx: &Context<A>,
+    change: impl FnOnce(&KeyCheckpoints) -> R,
+) -> Option<R> {
     ctx.supervisor_watch()?.as_any()?.downcast_ref().map(change)
 }
 
-impl Keeper {
+impl KeyCheckpoints {
     /// Returns when the next reminder is due.
     pub(crate) fn next_reminder(&self) -> Option<Millis> {
         let due = self.schedule.lock().reminders.iter().map(|reminder| reminder.due).min()?;

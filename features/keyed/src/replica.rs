@@ -11,7 +11,7 @@ use std::sync::Weak;
 use mobula_actors::id::NodeId;
 
 use crate::agenda::Agenda;
-use crate::keeper::Keeper;
+use crate::keeper::KeyCheckpoints;
 use crate::protocol::{Entry, Millis, Page, Version};
 
 /// Tells an actor that its checkpoint is stored.
@@ -28,7 +28,7 @@ pub(crate) struct Replica {
     pub(crate) promised: Option<(u64, NodeId)>,
     pub(crate) ownership: Option<Ownership>,
     /// The keys whose actors run here.
-    pub(crate) running: BTreeMap<Box<str>, Weak<Keeper>>,
+    pub(crate) running: BTreeMap<Box<str>, Weak<KeyCheckpoints>>,
     pub(crate) agenda: Agenda,
     /// The highest count in any version so far. A key that is used again after its deletion was forgotten must still
     /// get a later version, since the backup may remember for longer.

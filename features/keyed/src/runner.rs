@@ -24,7 +24,7 @@ use mobula_node::keys;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::keeper::{Keeper, Running};
+use crate::keeper::{KeyCheckpoints, Running};
 use crate::limits::{HANDOVER_TIMEOUT, RETRY_PAUSE, VIEW_INTERVAL};
 use crate::options::KeyedOptions;
 use crate::protocol::now;
@@ -48,7 +48,7 @@ pub(crate) struct Runner<A: Kind> {
 struct KeyRun<'a, A: Kind> {
     runner: &'a Runner<A>,
     shards: &'a Shards<A>,
-    keeper: &'a Arc<Keeper>,
+    keeper: &'a Arc<KeyCheckpoints>,
     inbox: &'a Inbox<A::Msg>,
     control: Arc<dyn Control>,
     actor: ActorRef<A::Msg>,
@@ -106,7 +106,7 @@ impl<A: Kind<Args: Key>> Runner<A> {
     async fn serve(
         &self,
         shards: &Shards<A>,
-        keeper: &Arc<Keeper>,
+        keeper: &Arc<KeyCheckpoints>,
         inbox: &Inbox<A::Msg>,
     ) -> Result<(), SpawnError> {
         let mut previous = None::<KeyRun<'_, A>>;
@@ -139,7 +139,7 @@ impl<A: Kind<Args: Key>> Runner<A> {
     /// Starts a run from the latest checkpoint (KU-1). A restart keeps the mailbox of `previous`.
     async fn start(
         &self,
-        keeper: &Arc<Keeper>,
+        keeper: &Arc<KeyCheckpoints>,
         previous: Option<&Arc<dyn Control>>,
     ) -> Result<(Arc<dyn Control>, ActorRef<A::Msg>), SpawnError> {
         let (seed, settings) =

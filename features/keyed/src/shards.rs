@@ -71,11 +71,7 @@ impl<A: Kind> Shards<A> {
     ) -> Option<T> {
         let service = self.service_on(host)?;
         let call = service.call(|reply| request(reply).into());
-        let gone = async {
-            while self.directory.view().hosts.contains(&host) {
-                tokio::time::sleep(crate::limits::VIEW_INTERVAL).await;
-            }
-        };
+        let gone = self.directory.until(|view| !view.hosts.contains(&host));
         tokio::select! {
             answer = call => answer.inspect_err(|error| log_failure(A::NAME, host, error, &self.denial)).ok(),
             () = gone => None,

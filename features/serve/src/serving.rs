@@ -66,7 +66,7 @@ impl Serving {
     /// Whether any member stays. If the whole cluster stops, nothing will be replaced.
     fn has_successor(&self) -> bool {
         let members = self.node.get().and_then(WeakNode::upgrade).map(|node| node.members());
-        members.iter().flatten().any(stays)
+        members.iter().flatten().any(Member::stays)
     }
 
     /// Forgets the actors that have ended, and returns how many remain.
@@ -83,11 +83,6 @@ impl Serving {
         });
         movable.len()
     }
-}
-
-/// Whether a member will still be there when the drains that have begun are over. A script does not count.
-pub(crate) fn stays(member: &Member) -> bool {
-    member.standing != Standing::Gone && !member.draining && !member.is_visitor()
 }
 
 impl mobula_node::Extension for Serving {

@@ -131,7 +131,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ]),
     ("mobula.trees/1", &[
         (&["Find", "Claim", "Orphans", "Declared", "Declaration"], Right(Start), Ordinary),
-        (&["Withdraw", "Pass", "Root.Retry"], Right(Start), Ordinary),
+        (&["Withdraw", "Pass", "Founded", "Root.Retry"], Right(Start), Ordinary),
         (&["Adopt", "Council", "Root.Retain"], Right(Start), DestroysState),
         (&["Root.Status", "Root.SpecDiffers", "Retained"], Right(Members), Ordinary),
         (&["Root.Child"], Right(Find), Ordinary),

@@ -105,6 +105,16 @@ pub async fn joined(node: &Node) {
     node.until(RECORDS_WITHIN, has_all_records).await;
 }
 
+/// Waits until a member that this node knows has left or died. The future does not keep the node alive.
+pub fn gone(node: &Node, member: NodeId) -> impl Future<Output = ()> + Send + use<> {
+    let peers = node.cluster().map(|cluster| cluster.peers.clone());
+    async move {
+        if let Some(peers) = peers {
+            peers.until(|| !peers.membership.is_living(member)).await;
+        }
+    }
+}
+
 /// Waits like [`Node::fenced`], but does not keep the node from [rejoining](crate::OnFenced::Rejoin).
 pub async fn fenced(node: &Node) {
     let Some(cluster) = node.cluster() else { return std::future::pending().await };

@@ -25,7 +25,7 @@ use mobula_actors::{ActorRef, Fault, Protocol};
 use mobula_net::Verb;
 
 pub use self::internals::{
-    args_for_all, carrier, code_right, engine, fenced, has_died, hosted, joined, lacks_right,
+    args_for_all, carrier, code_right, engine, fenced, gone, has_died, hosted, joined, lacks_right,
     lend_cores, prepare, reaches_majority, reclaim_cores, set_authority, started,
 };
 pub(crate) use self::running::Extensions;

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use crate::groups::exchange::{ASK_AGAIN, ASK_TIMEOUT, Groups};
 use crate::groups::protocol::GroupMsg;
 use crate::groups::rendezvous::RENEW_INTERVAL;
-use crate::names::directory::Keepers;
+use crate::names::directory::NameDirectories;
 use crate::routing::shapes::NAME_BYTES_MAX;
 
 /// The pause after a registration has failed.
@@ -47,7 +47,7 @@ impl Groups {
 
     /// Registers this node for a group at once. What fails is repeated in the background.
     pub(super) async fn register_now(&self, group: &str) {
-        let keepers = Keepers::among(&self.peers.membership.living()).of(group);
+        let keepers = NameDirectories::among(&self.peers.membership.living()).of(group);
         let has_members = self.has_members_here(group);
         self.register(group, &Registration { keepers, has_members }).await;
     }
@@ -84,7 +84,7 @@ impl Groups {
         if groups.is_empty() {
             return Vec::new();
         }
-        let keepers = Keepers::among(&self.peers.membership.living());
+        let keepers = NameDirectories::among(&self.peers.membership.living());
         let describe = |(group, has_members): (String, bool)| {
             let keepers = keepers.of(&group);
             (group, Registration { keepers, has_members })

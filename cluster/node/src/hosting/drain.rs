@@ -206,7 +206,6 @@ impl Hosting {
 
     /// Whether an actor cannot move yet, because it is starting or its tree is being taken over (DR-4).
     fn expects_movable(&self) -> bool {
-        let me = self.peers.id;
         let runs = Vec::from_iter(self.running().iter().filter(|(_, run)| run.moves).map(
             |(actor, run)| {
                 let is_on_cluster = run.position.as_ref().is_some_and(|it| it.is_on_cluster());
@@ -215,7 +214,7 @@ impl Hosting {
         ));
         let is_orphan = |(actor, home)| self.routing.expects_successor(actor, home);
         runs.into_iter().any(|(is_starting, child)| is_starting || child.is_some_and(is_orphan))
-            && self.peers.members().iter().any(|it| it.node != me && it.stays())
+            && !self.peers.are_all_leaving()
     }
 
     /// Returns the actors here that their homes would start elsewhere.

@@ -70,7 +70,7 @@ pub(crate) struct MailboxBatch {
 
 /// A batch that is stored until its actor starts. Messages that are left when it is dropped are
 /// refused (FW-2).
-struct Kept {
+struct ArrivedBatch {
     hosting: Weak<Hosting>,
     actor: ActorId,
     received: Option<Received>,
@@ -80,7 +80,7 @@ struct Kept {
     may_send_code: bool,
 }
 
-impl Drop for Kept {
+impl Drop for ArrivedBatch {
     fn drop(&mut self) {
         let Some(hosting) = self.hosting.upgrade() else { return };
         if let Some(received) = self.received.take() {
@@ -91,10 +91,10 @@ impl Drop for Kept {
 
 /// The batches for actors that have not started yet, by reservation.
 #[derive(Default)]
-pub(crate) struct Forwarding(Mutex<HashMap<u128, Vec<Kept>>>);
+pub(crate) struct Forwarding(Mutex<HashMap<u128, Vec<ArrivedBatch>>>);
 
 impl Forwarding {
-    fn kept(&self) -> MutexGuard<'_, HashMap<u128, Vec<Kept>>> {
+    fn kept(&self) -> MutexGuard<'_, HashMap<u128, Vec<ArrivedBatch>>> {
         self.0.lock()
     }
 }
@@ -215,9 +215,10 @@ impl Hosting {
     ) {
         let is_expected = self.reserved(reservation).is_some_and(|(id, _)| id == actor);
         let may_send_code = self.peers.has_code_right(from);
-        let kept = Kept { hosting: self.me.clone(), actor, received, groups, may_send_code };
+        let kept =
+            ArrivedBatch { hosting: self.me.clone(), actor, received, groups, may_send_code };
         let mut all = self.forwarding.kept();
-        let held: usize = all.values().flatten().map(Kept::bytes).sum();
+        let held: usize = all.values().flatten().map(ArrivedBatch::bytes).sum();
         if is_expected && held.saturating_add(kept.bytes()) <= WAITED_BYTES_MAX {
             all.entry(reservation).or_default().push(kept);
             return;
@@ -247,7 +248,7 @@ impl Hosting {
     }
 }
 
-impl Kept {
+impl ArrivedBatch {
     fn bytes(&self) -> usize {
         let names: usize = self.groups.iter().map(|name| name.len() + size_of::<String>()).sum();
         names + self.received.as_ref().map_or(0, |received| received.mail.bytes())

@@ -107,6 +107,17 @@ impl Directory {
         self.rosters.changes()
     }
 
+    /// Waits until a condition holds for the view, or the node has ended.
+    pub async fn until(&self, holds: impl Fn(&Arc<View>) -> bool) {
+        let mut changes = self.changes();
+        while !holds(&self.view()) && changes.changed().await.is_ok() {}
+    }
+
+    /// Waits until the node has stopped or was declared dead.
+    pub async fn node_ended(&self) {
+        self.until(|_| false).await;
+    }
+
     /// Returns the node, unless it has stopped or was declared dead.
     pub fn node(&self) -> Option<Node> {
         self.rosters.node()

@@ -35,7 +35,7 @@ pub const KEY_BYTES_MAX: usize = 255;
 pub const KINDS_MAX: usize = 4_096;
 /// The number of messages that may wait for one key.
 pub const WAITING_MAX: usize = 1_024;
-/// How often a node looks for changes among the hosts of a kind.
+/// How long a change among the hosts of a kind may take to reach its view.
 pub const VIEW_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Lets the node decode references to keys, and keep the messages to them in order.

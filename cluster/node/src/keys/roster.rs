@@ -8,7 +8,6 @@ use mobula_actors::SpawnBoxed;
 use mobula_actors::id::NodeId;
 use mobula_decisions::machine::SharedSort;
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::VIEW_INTERVAL;
@@ -95,19 +94,30 @@ impl Rosters {
     pub(super) fn changes(self: &Arc<Self>) -> watch::Receiver<()> {
         let changes = self.changes.get_or_init(|| {
             let (sender, changes) = watch::channel(());
-            Handle::current().spawn_boxed(self.clone().announce(sender));
+            if let Some(node) = self.node() {
+                extension::engine(&node).runtime().spawn_boxed(self.clone().announce(sender));
+            }
             changes
         });
         changes.clone()
     }
 
     async fn announce(self: Arc<Self>, changes: watch::Sender<()>) {
+        let peers = self.node().and_then(|node| Some(node.cluster()?.peers.clone()));
         let mut seen = 0;
-        while self.node().is_some() {
+        loop {
+            let changed = peers.as_ref().map(|peers| peers.changed.notified());
+            // This gathers changes, and outlasts a roster that was read just before one.
+            tokio::time::sleep(VIEW_INTERVAL).await;
+            if self.node().is_none() {
+                return;
+            }
             if std::mem::replace(&mut seen, self.current_number()) != seen {
                 changes.send_replace(());
             }
-            tokio::time::sleep(VIEW_INTERVAL).await;
+            if let Some(changed) = changed {
+                changed.await;
+            }
         }
     }
 }

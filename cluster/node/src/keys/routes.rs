@@ -109,9 +109,7 @@ impl Directory {
 
     /// Waits until no message is sent to `host` any more, unless no other host is left.
     pub(super) async fn forget(&self, host: NodeId) {
-        while self.view().staying.contains(&host) {
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
+        self.until(|view| !view.staying.contains(&host)).await;
         // A sender reads the view under the lock of its route.
         (0..=Shard::MAX).for_each(|shard| drop(self.route(shard)));
     }

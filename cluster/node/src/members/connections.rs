@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mobula_actors::id::{NodeId, PeerKey};
-use mobula_decisions::gossip::MemberView;
+use mobula_decisions::gossip::{MemberView, State};
 use mobula_decisions::machine::SharedSort;
 use mobula_net::Link;
 use tokio::time::{sleep, timeout};
@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::members::dials::{REDIAL_INTERVAL, Requested};
 use crate::members::peers::Peers;
 use crate::members::protocol::MemberMsg;
+use crate::members::seeds::SEARCH_INTERVAL;
 
 /// In a cluster of more members, the heartbeats of unused links would be most of an idle node's work.
 const FAST_HEARTBEATS_MAX: usize = 32;
@@ -66,7 +67,7 @@ impl Peers {
 
     /// Dials neighbours, requested members and seeds, until the node stops or is fenced.
     pub(crate) async fn keep_connected(self: Arc<Self>) {
-        let listens = self.listens();
+        let (listens, mut last_search) = (self.listens(), Instant::now());
         while !self.membership.is_fenced() {
             let is_large = self.membership.is_large();
             let members = self.membership.driven().gossip.living_count();
@@ -78,6 +79,11 @@ impl Peers {
             if needs_all {
                 missing.extend(self.missing_links());
                 missing.extend(self.missing_circuits());
+                let is_search_due = last_search.elapsed() >= SEARCH_INTERVAL;
+                if is_search_due {
+                    last_search = Instant::now();
+                }
+                missing.extend(self.missing_seeds(is_search_due || members <= 1));
             }
             for (key, address) in &missing {
                 // A dial that cannot start now is repeated in a later round.
@@ -133,17 +139,27 @@ impl Peers {
         self.net(|net| !net.addresses().is_empty()).unwrap_or(false)
     }
 
-    /// All members and seeds without a connection.
+    /// All living members without a connection.
     fn missing_links(&self) -> Vec<(PeerKey, String)> {
+        let gossip = &self.membership.driven().gossip;
+        gossip.members().filter(|member| !member.connected).filter_map(address_of).collect()
+    }
+
+    /// The seeds that are no living members. One that is gone may be started again without knowing any other node, so
+    /// it is not forgotten. But if it has left some time ago, it is dialled only in a search.
+    fn missing_seeds(&self, is_search: bool) -> Vec<(PeerKey, String)> {
         let driven = self.membership.driven();
-        let gossip = &driven.gossip;
-        let members = gossip.members().filter(|member| !member.connected).filter_map(address_of);
-        // A seed that is gone may be started again at its address without knowing any other node. In a
-        // large cluster, the dials of gossip to dead members are enough.
-        let absent = |key| {
-            !gossip.is_large() && gossip.member(key).is_none_or(|member| member.state.is_gone())
+        let is_missing = |key| match driven.gossip.member(key) {
+            Some(member) if member.state == State::Left => {
+                is_search
+                    || driven
+                        .is_gone_since_less_than(NodeId { key, boot: member.boot }, SEARCH_INTERVAL)
+            }
+            member => member.is_none_or(|member| member.state.is_gone()),
         };
-        members.chain(driven.seeds.keyed.iter().filter(|(key, _)| absent(*key)).cloned()).collect()
+        // In a large cluster, the dials of gossip to dead members are enough.
+        let seeds = driven.seeds.keyed.iter().filter(|_| !driven.gossip.is_large());
+        seeds.filter(|(key, _)| is_missing(*key)).cloned().collect()
     }
 
     /// On a relayed node, the older members with neither a connection nor an address.

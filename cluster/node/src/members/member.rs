@@ -45,11 +45,17 @@ impl Member {
         has_visitor_label(&self.labels)
     }
 
-    /// Whether the cluster can rely on it for lasting work: it is alive and not suspected, and neither draining nor a
-    /// visitor.
+    /// Whether it will still be there when the drains that have begun are over: it is neither gone, nor draining, nor a
+    /// visitor. A member that is suspected stays until it is declared dead.
     #[must_use]
     pub fn stays(&self) -> bool {
-        self.standing == Standing::Alive && !self.draining && !self.is_visitor()
+        self.standing != Standing::Gone && !self.draining && !self.is_visitor()
+    }
+
+    /// Whether it can be given lasting work now: it [stays](Self::stays), and is not suspected.
+    #[must_use]
+    pub fn is_available(&self) -> bool {
+        self.stays() && self.standing == Standing::Alive
     }
 }
 

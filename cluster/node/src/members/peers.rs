@@ -22,7 +22,7 @@ use crate::access::authority::Violation;
 use crate::access::code::is_code_kind;
 use crate::access::rate_limit::RequestLimiter;
 use crate::members::dials::Dials;
-use crate::members::member::{Member, Standing};
+use crate::members::member::Member;
 use crate::members::membership::Membership;
 use crate::members::peer_events::PeerEvents;
 use crate::members::quorum::Quorum;
@@ -241,9 +241,7 @@ impl Peers {
 
     /// Whether all other nodes are gone, being drained or only visiting, as when a whole cluster stops.
     pub(crate) fn are_all_leaving(&self) -> bool {
-        let is_leaving =
-            |it: &Member| it.standing == Standing::Gone || it.draining || it.is_visitor();
-        self.membership.members().iter().all(|it| it.node == self.id || is_leaving(it))
+        self.membership.members().iter().all(|it| it.node == self.id || !it.stays())
     }
 
     /// Closes the connection to a member that violated the protocol.

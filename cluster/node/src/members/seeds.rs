@@ -16,7 +16,7 @@ use crate::members::peers::Peers;
 /// How often a node that knows no other one dials the addresses that it was told to join.
 const DIAL_AGAIN: Duration = Duration::from_millis(250);
 /// How often it looks for addresses of unknown nodes among them afterwards.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+pub(super) const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The nodes that a node was told to join.
 #[derive(Debug, Default)]
@@ -151,7 +151,7 @@ impl Peers {
             || !self.membership.has_joined() || self.membership.driven().gossip.living_count() <= 1;
         let mut warned = false;
         while !seeds.is_empty() {
-            let _ = tokio::time::timeout(LOOK_AGAIN, self.until(is_urgent)).await;
+            let _ = tokio::time::timeout(SEARCH_INTERVAL, self.until(is_urgent)).await;
             let known = self.known_addresses();
             for (index, seed) in seeds.iter().enumerate() {
                 match seed.resolve().await {

@@ -10,7 +10,7 @@ use mobula_actors::limits::DEADLINE_DEFAULT;
 use mobula_actors::{ActorRef, CallError, NameError, Protocol, Why};
 use tokio::task::JoinSet;
 
-use crate::names::directory::{Entry, Keepers, NAMES_MAX, Refusal, Stamp};
+use crate::names::directory::{Entry, NAMES_MAX, NameDirectories, Refusal, Stamp};
 use crate::names::protocol::NameMsg;
 use crate::names::registrar::Batch;
 use crate::names::state::Names;
@@ -96,7 +96,8 @@ impl Names {
         Box::pin(async move {
             let name = || entry.name.clone();
             'looking: loop {
-                let keepers = Keepers::among(&self.peers.membership.residents()).of(&entry.name);
+                let keepers =
+                    NameDirectories::among(&self.peers.membership.residents()).of(&entry.name);
                 for &keeper in &keepers {
                     if !self.registrar.asks(&entry.name, entry.stamp, keeper) {
                         return Err(NameError::Taken(name()));
@@ -167,7 +168,7 @@ impl Names {
     /// requires an answer from all of them.
     async fn ask_for(&self, name: &str) -> Result<Option<Option<Entry>>, NameError> {
         let mut asked = JoinSet::new();
-        for keeper in Keepers::among(&self.peers.membership.residents()).of(name) {
+        for keeper in NameDirectories::among(&self.peers.membership.residents()).of(name) {
             let Some(service) = self.peers.module(keeper) else { return Ok(None) };
             let name = name.to_owned();
             let call = service.call(|found| NameMsg::Find { name, found }).timeout(ASK_TIMEOUT);

@@ -79,9 +79,9 @@ struct NameTable {
 }
 
 /// Determines which nodes store a name.
-pub(crate) struct Keepers(Vec<(u64, NodeId)>);
+pub(crate) struct NameDirectories(Vec<(u64, NodeId)>);
 
-impl Keepers {
+impl NameDirectories {
     pub(crate) fn among(living: &[NodeId]) -> Self {
         Self(living.iter().map(|&node| (origin_of(node), node)).collect())
     }
@@ -217,13 +217,13 @@ impl Names {
     }
 
     fn keeps(&self, name: &str) -> bool {
-        Keepers::among(&self.peers.membership.residents()).of(name).contains(&self.peers.id)
+        NameDirectories::among(&self.peers.membership.residents()).of(name).contains(&self.peers.id)
     }
 
     /// Whether `keeper` may report that this node has lost a name: it must be one of the nodes that
     /// store the name, according to the members seen here.
     pub(crate) fn may_take(&self, keeper: NodeId, name: &str) -> bool {
-        Keepers::among(&self.peers.membership.residents()).of(name).contains(&keeper)
+        NameDirectories::among(&self.peers.membership.residents()).of(name).contains(&keeper)
     }
 
     /// Notifies a node that it has lost a name, until it confirms this (DI-2).
@@ -323,7 +323,7 @@ mod tests {
         let names: Vec<String> = (0..1_000).map(|number| format!("name {number}")).collect();
         let mut kept = HashMap::<NodeId, usize>::new();
         let mut moved = 0;
-        let (before, after) = (Keepers::among(&nodes[..9]), Keepers::among(&nodes));
+        let (before, after) = (NameDirectories::among(&nodes[..9]), NameDirectories::among(&nodes));
         for name in &names {
             let (before, after) = (before.of(name), after.of(name));
             assert!(after.iter().any(|node| before.contains(node)), "{name}");

@@ -20,7 +20,9 @@ use tokio::sync::{Notify, watch};
 
 use crate::members::boot::unix_ms;
 use crate::names::NameEnd;
-use crate::names::directory::{Entry, Keepers, NAMES_MAX, NAMES_PER_MESSAGE_MAX, Refusal, Stamp};
+use crate::names::directory::{
+    Entry, NAMES_MAX, NAMES_PER_MESSAGE_MAX, NameDirectories, Refusal, Stamp,
+};
 
 #[derive(Default)]
 pub(crate) struct Registrar {
@@ -166,7 +168,7 @@ impl Registrar {
 
     /// Returns the changes to be sent, by node.
     pub(crate) fn work(&self, living: &[NodeId]) -> BTreeMap<NodeId, Batch> {
-        let keepers = Keepers::among(living);
+        let keepers = NameDirectories::among(living);
         let mut work = BTreeMap::<NodeId, Batch>::new();
         let mut table = self.table();
         let mut stale = Vec::new();

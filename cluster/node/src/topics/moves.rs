@@ -126,7 +126,7 @@ impl Relay {
             if interrupted > 0 {
                 tracing::warn!(
                     target: "mobula::node", topic = self.name(), actors = interrupted,
-                    "actors may have missed messages: their previous node has died or did not answer"
+                    "actors may have missed messages: their previous node is gone or did not answer"
                 );
             }
             self.work.notify_one();

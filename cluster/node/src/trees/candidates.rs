@@ -69,8 +69,10 @@ impl Trees {
     /// Returns the member of a council that is first in line to continue its tree without this node.
     pub(super) fn successor(&self, id: &CouncilId, members: &[Member]) -> Option<NodeId> {
         let successors = self.councils.read(id, Council::successors)?;
-        let stays = |node: &NodeId| members.iter().any(|it| it.node == *node && it.stays());
-        successors.into_iter().find(stays)
+        let members =
+            successors.iter().filter_map(|node| members.iter().find(|it| it.node == *node));
+        let staying = members.filter(|member| member.stays());
+        staying.min_by_key(|member| !member.is_available()).map(|member| member.node)
     }
 
     /// Enters this node into the table of roots. `origins` are those of the children that it continues.
@@ -112,7 +114,7 @@ impl Trees {
         };
         let hosts = members.iter().filter(|member| {
             member.node != self.peers.id
-                && member.stays()
+                && member.is_available()
                 && kinds.iter().all(|kind| member.kinds.contains(kind) || has_dropped(member, kind))
         });
         let mut hosts: Vec<NodeId> = hosts.map(|member| member.node).collect();

@@ -77,8 +77,9 @@ impl Trees {
         let module =
             self.peers.module(other).filter(|_| !is_code || self.peers.has_code_right(other));
         let Some(module) = module else { return false };
-        let found = module.call(|root| TreeMsg::Find { name: id.name.clone(), root }).await;
-        matches!(found, Ok(Some((term, root))) if term > 0 && root == other)
+        let founded =
+            module.call(|founded| TreeMsg::Founded { name: id.name.clone(), founded }).await;
+        matches!(founded, Ok(Some(founded)) if founded < self.founded(id))
     }
 
     async fn end_duplicate(self: &Arc<Self>, id: &CouncilId, root: &TreeRoot, older: NodeId) {

@@ -95,7 +95,10 @@ pub(crate) fn silent(here: NodeId) -> TreeLine {
 /// An exit has only the id of a dead node, whereas operators know its name.
 fn describe(peers: &Peers, exit: &Exit) -> String {
     match exit {
-        Exit::NodeDead(node) => format!("node {} died", peers.membership.name_of(*node)),
+        Exit::NodeDead(node) => {
+            let how = if peers.membership.has_died(*node) { "died" } else { "left" };
+            format!("node {} {how}", peers.membership.name_of(*node))
+        }
         exit => exit.to_string(),
     }
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::authority::Violation;
 use crate::hosting::position::TreeId;
 use crate::protocol::NodeProtocol;
+use crate::routing::roots::Founded;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
 use crate::trees::orphans::Orphan;
@@ -42,6 +43,8 @@ pub(crate) enum TreeMsg {
     Withdraw { id: CouncilId, done: Reply<()> },
     /// The sender has resigned as the root, and names the receiver as its successor.
     Pass { id: CouncilId, adopted: Reply<()> },
+    /// Asks when the tree with this name was founded, if the receiver is its root.
+    Founded { name: String, founded: Reply<Option<Founded>> },
 }
 
 protocol!(TreeMsg = "mobula.trees/1", cold);
@@ -63,6 +66,7 @@ impl NodeProtocol for TreeMsg {
             | Self::Retained(_)
             | Self::Withdraw { .. }
             | Self::Pass { .. }
+            | Self::Founded { .. }
             | Self::Root { .. } => Ok(()),
         }
     }
@@ -98,6 +102,9 @@ impl NodeProtocol for TreeMsg {
             Self::Root { name, request } => {
                 let runtime = trees.peers.system.runtime().clone();
                 runtime.spawn_boxed(async move { trees.answer(from, &name, request).await });
+            }
+            Self::Founded { name, founded } => {
+                founded.send(trees.councils.root_named(&name).map(|(id, _)| trees.founded(&id)));
             }
             Self::Withdraw { id, done } => {
                 let runtime = trees.peers.system.runtime().clone();

@@ -74,9 +74,7 @@ impl Site {
 
     /// Waits until this node has ended or was declared dead.
     pub(super) async fn node_ended(&self) {
-        while self.directory.node().is_some() {
-            sleep(2 * VIEW_INTERVAL).await;
-        }
+        self.directory.node_ended().await;
     }
 
     pub(super) fn report_left_out(&self, child: &str, why: &str) {

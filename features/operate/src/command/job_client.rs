@@ -39,7 +39,7 @@ impl<'a> JobClient<'a> {
     /// Chooses the oldest nodes, which are the least likely to be scaled away.
     pub(super) fn choose_replicas(&self) -> Result<Vec<NodeId>> {
         let mut members = self.node.members();
-        members.retain(|member| member.standing == Standing::Alive && !member.draining);
+        members.retain(Member::is_available);
         let replicas: Vec<_> = hosts(&members).into_iter().take(REPLICAS).collect();
         if replicas.is_empty() {
             return Err(OperateError::new(

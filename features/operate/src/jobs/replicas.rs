@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_node::{Member, Node, Standing};
+use mobula_node::{Member, Node, extension};
 use tokio::time::sleep;
 
 use super::protocol::{JobMsg, JobSpec, Token, Update};
@@ -65,8 +65,5 @@ impl Replicas {
 pub(super) async fn until_gone(node: &Node, other: NodeId) {
     let is_known = |member: &Member| member.node.key == other.key && member.node.boot >= other.boot;
     node.until(DISCOVERY_TIMEOUT, |members| members.iter().any(is_known)).await;
-    let is_living = |member: &Member| member.node == other && member.standing != Standing::Gone;
-    while node.members().iter().any(is_living) {
-        sleep(RETRY_INTERVAL).await;
-    }
+    extension::gone(node, other).await;
 }

@@ -233,9 +233,8 @@ impl Term {
             instances.iter().flatten().any(|instance| Some(&instance.name) == me.as_ref());
         let is_isolated = is_one_of_them && node.members().len() == 1;
         // AD-2.
-        let has_successor = members
-            .iter()
-            .any(|it| Some(it.node) != node.id() && it.standing == Standing::Alive && !it.draining);
+        let has_successor =
+            members.iter().any(|it| Some(it.node) != node.id() && it.is_available());
         for instance in instances.iter_mut().flatten() {
             instance.removable &=
                 !is_isolated && (has_successor || Some(&instance.name) != me.as_ref());

@@ -10,15 +10,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::id::NodeId;
 use mobula_actors::{NameError, OnPartition, Protocol, SpawnBoxed};
-use mobula_node::{Node, WeakNode};
+use mobula_node::{Node, WeakNode, extension};
 use tokio::runtime::Handle;
 
 use crate::balance::Balancer;
 use crate::control::controller::Controller;
 use crate::control::follower::{Contact, Follower};
-use crate::control::home::{is_gone, is_leaving};
+use crate::control::home::is_leaving;
 use crate::control::orders::{Control, Orders};
 use crate::control::scaler::Scaling;
 use crate::control::tree::ReplicaTree;
@@ -166,19 +165,14 @@ impl<M: Protocol> Standby<M> {
             }
             if let Some(record) = record {
                 // If it stays, its replicas are used until they have been replaced.
-                let _ = tokio::time::timeout(LEAVE_TIMEOUT, departure(node, record.root)).await;
+                let _ =
+                    tokio::time::timeout(LEAVE_TIMEOUT, extension::gone(node, record.root)).await;
             }
             let replicas = record.map(|record| record.children(|_, _| true)).unwrap_or_default();
             ReplicaTree::on_cluster(node, &self.balancer.name, &version, replicas).await
         };
         Controller::new(node, self.balancer.clone(), scaling, self.on_partition, Some(spec), tree)
             .await
-    }
-}
-
-async fn departure(node: &Node, other: NodeId) {
-    while !is_gone(node, other) {
-        tokio::time::sleep(SCALING_INTERVAL / 10).await;
     }
 }
 

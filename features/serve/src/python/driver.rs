@@ -17,7 +17,7 @@ use super::calls::{self, Call};
 use super::code::{self, Code};
 use super::deployment::Plan;
 use super::keeper::message::{KeeperMsg, Order};
-use super::keeper::{Keeper, Kept, nodes};
+use super::keeper::{KeptService, ServiceKeeper, nodes};
 use super::servers;
 use super::settings::{Interface, Settings};
 use crate::balance::hash;
@@ -71,11 +71,11 @@ enum Given {
 }
 
 /// Stops a service, after its open requests, when its script ends.
-struct Attached(Arc<Kept>, Handle);
+struct Attached(Arc<KeptService>, Handle);
 
 /// Lets a node keep the services of scripts.
 pub fn add_keeper(builder: NodeBuilder) -> NodeBuilder {
-    builder.with(Keeper::default())
+    builder.with(ServiceKeeper::default())
 }
 
 /// Lets members with the right to send code run their replicas on this node.
@@ -141,7 +141,7 @@ impl Start {
         if is_detached {
             return start_detached(&request.node, &plan, code).await;
         }
-        let kept = Keeper::of(&request.node)?.add(plan, Arc::new(code))?;
+        let kept = ServiceKeeper::of(&request.node)?.add(plan, Arc::new(code))?;
         // An interrupt drops this future, and then the service stops as soon as it has started.
         let attached = Attached(kept.clone(), Handle::current());
         let started = tokio::spawn(async move { kept.launch().await }).await??;
@@ -161,8 +161,9 @@ impl Drop for Attached {
 async fn start_detached(node: &Node, plan: &Plan, code: Code) -> Result<String, Fault> {
     // The names of the services spread their controllers over the nodes.
     let founder = nodes::lasting(node).into_iter().max_by_key(|other| hash((&plan.name, other)));
-    let keeper =
-        founder.and_then(|founder| node.extension_on::<Keeper>(founder)).ok_or_else(|| {
+    let keeper = founder
+        .and_then(|founder| node.extension_on::<ServiceKeeper>(founder))
+        .ok_or_else(|| {
             Fault::new(
                 "a detached service needs a cluster: start one with `mobula run -- mobula node`",
             )
@@ -173,7 +174,7 @@ async fn start_detached(node: &Node, plan: &Plan, code: Code) -> Result<String, 
 
 /// Hands an order to the node that controls the service, and waits for a take-over if there is one.
 async fn deliver(node: &Node, name: &str, order: Order) -> Result<String, Fault> {
-    if let Some(kept) = Keeper::of(node)?.get(name).filter(|kept| kept.is_in_control()) {
+    if let Some(kept) = ServiceKeeper::of(node)?.get(name).filter(|kept| kept.is_in_control()) {
         // An interrupt must not leave the change half done.
         return tokio::spawn(async move { kept.obey(order).await }).await?;
     }
@@ -184,7 +185,7 @@ async fn deliver(node: &Node, name: &str, order: Order) -> Result<String, Fault>
         let controller = nodes::controller_of(node, name).await;
         let host = controller
             .or_else(|| nodes::lasting(node).into_iter().rfind(|host| !unaware.contains(host)));
-        let keeper = host.and_then(|host| node.extension_on::<Keeper>(host));
+        let keeper = host.and_then(|host| node.extension_on::<ServiceKeeper>(host));
         let keeper = keeper.ok_or_else(|| Fault::new(unknown.clone()))?;
         let call = keeper.call(|reply| KeeperMsg::Order(name.to_owned(), order.clone(), reply));
         match call.timeout(DEADLINE_MAX).await {

@@ -23,7 +23,7 @@ use mobula_actors::ActorRef;
 use mobula_actors::id::NodeId;
 use mobula_durable::log::Log;
 use mobula_net::Verb;
-use mobula_node::keys::{Directory, VIEW_INTERVAL, View};
+use mobula_node::keys::{Directory, View};
 use mobula_node::{Node, extension};
 use parking_lot::Mutex;
 use tokio::sync::{SetOnce, mpsc};
@@ -342,8 +342,9 @@ impl Term {
         let directory = self.directory.clone();
         let view = self.view.clone();
         async move {
-            while !shared.leaving.initialized() && directory.view().staying == view.staying {
-                sleep(VIEW_INTERVAL).await;
+            tokio::select! {
+                _ = shared.leaving.wait() => {}
+                () = directory.until(|now| now.staying != view.staying) => {}
             }
         }
     }

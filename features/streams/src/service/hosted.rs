@@ -88,14 +88,14 @@ impl Hosted {
                     }
                     tokio::select! {
                         () = self.released.notified() => {}
-                        () = until(|| !Arc::ptr_eq(&view, &all.view())) => {}
+                        () = all.until(|now| !Arc::ptr_eq(&view, now)) => {}
                         () = sleep(pause) => {}
                     }
                 }
             };
             tokio::select! {
                 () = serve => {}
-                () = until(|| all.node().is_none()) => {}
+                () = all.node_ended() => {}
             }
         }
     }

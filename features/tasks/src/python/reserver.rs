@@ -26,7 +26,7 @@ pub(super) async fn reserve_detached(
 ) -> Result<Result<Reservation, SpawnError>, Fault> {
     let lasts = |member: &Member| {
         let is_current = member.labels.iter().any(|label| label == Python::LABEL);
-        runs_python(member) && is_current && !member.is_visitor() && !member.draining
+        runs_python(member) && is_current && member.is_available()
     };
     let member = node.members().into_iter().find(lasts);
     let reserver = member.and_then(|member| node.extension_on::<Reserver>(member.node));

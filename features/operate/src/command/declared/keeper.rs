@@ -38,12 +38,12 @@ const CLOSED_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_secs(2), Duration::from_secs(120));
 
-struct Keeper {
-    services: Vec<Arc<Kept>>,
+struct DeclaredServices {
+    services: Vec<Arc<DeclaredService>>,
     node: OnceLock<WeakNode>,
 }
 
-struct Kept {
+struct DeclaredService {
     declaration: Declaration,
     wanted: Fingerprint,
     applied: Mutex<Option<Fingerprint>>,
@@ -64,7 +64,7 @@ pub(in crate::command) fn add(builder: NodeBuilder, services: &[Declaration]) ->
     }
     let kept = |declaration: &Declaration| {
         let (applied, is_served, is_closing) = Default::default();
-        Arc::new(Kept {
+        Arc::new(DeclaredService {
             wanted: declaration.fingerprint(),
             declaration: declaration.clone(),
             applied,
@@ -73,10 +73,13 @@ pub(in crate::command) fn add(builder: NodeBuilder, services: &[Declaration]) ->
         })
     };
     let builder = services.iter().map(Declaration::label).fold(builder, NodeBuilder::label);
-    builder.with(Keeper { services: services.iter().map(kept).collect(), node: OnceLock::new() })
+    builder.with(DeclaredServices {
+        services: services.iter().map(kept).collect(),
+        node: OnceLock::new(),
+    })
 }
 
-impl Extension for Keeper {
+impl Extension for DeclaredServices {
     type Msg = Ask;
     type Status = ();
 
@@ -111,7 +114,7 @@ impl Extension for Keeper {
 }
 
 /// DK-2.
-impl Entrance for Kept {
+impl Entrance for DeclaredService {
     fn is_ready(&self) -> bool {
         self.is_served.load(Ordering::Relaxed)
     }
@@ -126,7 +129,7 @@ impl Entrance for Kept {
     }
 }
 
-impl Kept {
+impl DeclaredService {
     async fn keep(self: Arc<Self>, node: WeakNode, python: Arc<Python>) {
         let socket = python.socket.wait().await;
         let (mut was_open_at, mut pause) = (Instant::now(), Duration::ZERO);
@@ -193,9 +196,7 @@ impl Kept {
     /// DK-3. If all nodes stop together, the service ends with them anyway.
     async fn stop_if_last(&self, node: &Node) {
         let is_other = |id: NodeId| Some(id) != node.id();
-        let stays =
-            |it: &Member| it.standing == Standing::Alive && !it.draining && !it.is_visitor();
-        let has_successor = node.members().iter().any(|it| is_other(it.node) && stays(it));
+        let has_successor = node.members().iter().any(|it| is_other(it.node) && it.is_available());
         let is_last = has_successor && !self.holders(node).into_iter().any(is_other);
         let Some(python) = node.extension::<Python>().filter(|_| is_last) else { return };
         let service = &self.declaration.name;
@@ -210,8 +211,8 @@ impl Kept {
     fn holders(&self, node: &Node) -> Vec<NodeId> {
         let (label, mut members) = (self.declaration.label(), node.members());
         members.retain(|it| {
-            let stays = matches!(it.standing, Standing::Alive | Standing::Suspect) && !it.draining;
-            stays
+            it.stays()
+                && it.standing != Standing::Unreachable
                 && it.labels.contains(&label)
                 && extension::code_right(node, it.node) != Some(false)
         });
@@ -220,7 +221,7 @@ impl Kept {
     }
 
     async fn ask(&self, node: &Node, other: NodeId) -> Option<(Fingerprint, Option<Fingerprint>)> {
-        let keeper = node.extension_on::<Keeper>(other)?;
+        let keeper = node.extension_on::<DeclaredServices>(other)?;
         keeper
             .call(|reply| Ask(self.declaration.name.clone(), reply))
             .timeout(ANSWER_TIMEOUT)

@@ -20,7 +20,6 @@ use crate::control::home::{is_gone, is_leaving};
 use crate::control::record::Record;
 use crate::control::reports::Report;
 use crate::control::version::Version;
-use crate::serving::stays;
 
 /// Nodes that are stopped together learn of each other's drains within this time, and then move nothing.
 const MOVE_DELAY: Duration = Duration::from_millis(300);
@@ -90,7 +89,7 @@ impl<M: Protocol> Controller<M> {
             let members = if self.is_leaving { &[] } else { &members[..] };
             self.deployments.iter_mut().for_each(|deployment| deployment.spread(members));
         } else if self.draining_since.get_or_insert_with(Instant::now).elapsed() >= MOVE_DELAY
-            && members.iter().any(stays)
+            && members.iter().any(Member::stays)
         {
             self.deployments.iter_mut().for_each(|deployment| deployment.leave(&draining));
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mobula_actors::id::NodeId;
 use mobula_actors::{ActorRef, Protocol, SpawnBoxed};
-use mobula_node::{Member, Standing};
+use mobula_node::Member;
 use tokio::runtime::Handle;
 
 use super::Deployment;
@@ -129,8 +129,7 @@ fn hosts(version: &Version, replicas: &[(u64, NodeId)], members: &[Member]) -> V
     let used = BTreeSet::from_iter(replicas.iter().map(|(_, node)| *node));
     let size = |member: &Member| (member.cpu_milli.0, member.memory_bytes.0);
     let sizes = BTreeSet::from_iter(members.iter().filter(|it| used.contains(&it.node)).map(size));
-    let is_open = |it: &&Member| it.standing == Standing::Alive && !it.draining && !it.is_visitor();
-    let hosts = members.iter().filter(is_open).filter(|member| version.fits(member));
+    let hosts = members.iter().filter(|member| member.is_available() && version.fits(member));
     let hosts = hosts.map(|it| Host { node: it.node, is_alike: sizes.contains(&size(it)) });
     // To ask a node for a device that it lacks would look like a demand for a further node.
     let demand = &version.settings().demand;

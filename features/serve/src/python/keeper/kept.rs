@@ -12,7 +12,7 @@ use mobula_node::{Node, WeakNode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::Keeper;
+use super::ServiceKeeper;
 use super::message::{KeeperMsg, Order, Versions};
 use super::nodes;
 use crate::balance::STABLE;
@@ -28,7 +28,7 @@ use crate::service::checked_share;
 /// How long another node may take to copy the code of a service.
 pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(in crate::python) struct Kept {
+pub(in crate::python) struct KeptService {
     pub(super) plan: Plan,
     node: WeakNode,
     versions: Mutex<Versions<Arc<Code>>>,
@@ -41,7 +41,7 @@ pub(in crate::python) struct Kept {
     informed: tokio::sync::Mutex<HashMap<NodeId, Result<u64, String>>>,
 }
 
-impl Kept {
+impl KeptService {
     pub(super) fn new(node: WeakNode, plan: Plan, versions: Versions<Arc<Code>>) -> Self {
         let (deployment, is_launched_here, has_ended, turn, informed) = Default::default();
         Self {
@@ -292,7 +292,8 @@ impl Kept {
         node: &Node,
         other: NodeId,
     ) -> impl Future<Output = Option<(NodeId, Result<(), String>)>> + use<> {
-        let (keeper, plan) = (node.extension_on::<Keeper>(other), json!(self.plan).to_string());
+        let (keeper, plan) =
+            (node.extension_on::<ServiceKeeper>(other), json!(self.plan).to_string());
         let versions = self.versions.lock().map(|code| Code::clone(code));
         async move {
             let copied = keeper?

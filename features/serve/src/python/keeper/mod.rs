@@ -16,17 +16,16 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, SpawnBoxed};
 use mobula_http::ListenError;
 use mobula_net::Verb;
-use mobula_node::{Extension, Node, WeakNode};
+use mobula_node::{Extension, Member, Node, WeakNode};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
 use self::kept::COPY_TIMEOUT;
-pub(super) use self::kept::Kept;
+pub(super) use self::kept::KeptService;
 use self::message::{KeeperMsg, Order, Outcome, Versions};
 use super::code::Code;
 use super::deployment::{Plan, name_taken};
-use crate::serving::stays;
 
 /// How often a keeper looks for new nodes, and for services that have ended.
 const TENDING_INTERVAL: Duration = Duration::from_millis(250);
@@ -36,19 +35,19 @@ const ORPHAN_TIMEOUT: Duration = COPY_TIMEOUT.saturating_mul(2);
 
 /// Clones refer to the same keeper.
 #[derive(Clone, Default)]
-pub(super) struct Keeper {
+pub(super) struct ServiceKeeper {
     node: Arc<OnceLock<WeakNode>>,
-    services: Arc<Mutex<HashMap<String, Arc<Kept>>>>,
+    services: Arc<Mutex<HashMap<String, Arc<KeptService>>>>,
 }
 
-impl Keeper {
+impl ServiceKeeper {
     pub(super) fn of(node: &Node) -> Result<Self, Fault> {
         let keeper = node.extension::<Self>().map(|keeper| Self::clone(&keeper));
         keeper.ok_or_else(|| Fault::new("this node keeps no services"))
     }
 
-    /// Reserves the name of a new service on this node. It runs once it has been [launched](Kept::launch).
-    pub(super) fn add(&self, plan: Plan, code: Arc<Code>) -> Result<Arc<Kept>, Fault> {
+    /// Reserves the name of a new service on this node. It runs once it has been [launched](KeptService::launch).
+    pub(super) fn add(&self, plan: Plan, code: Arc<Code>) -> Result<Arc<KeptService>, Fault> {
         if self.get(&plan.name).is_some() {
             return Err(name_taken(&plan.name));
         }
@@ -66,7 +65,7 @@ impl Keeper {
         Some(kept.obey(order).await.map_err(|fault| fault.to_string()))
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<Arc<Kept>> {
+    pub(super) fn get(&self, name: &str) -> Option<Arc<KeptService>> {
         self.get_code(name).filter(|kept| !kept.is_only_code())
     }
 
@@ -85,7 +84,7 @@ impl Keeper {
     }
 
     /// Like [`get`](Self::get), also for a service of which this node has only the code.
-    fn get_code(&self, name: &str) -> Option<Arc<Kept>> {
+    fn get_code(&self, name: &str) -> Option<Arc<KeptService>> {
         self.services.lock().get(name).filter(|kept| !kept.has_ended()).cloned()
     }
 
@@ -96,14 +95,14 @@ impl Keeper {
             .ok_or_else(|| Fault::new("the node has stopped"))
     }
 
-    fn insert(&self, plan: Plan, versions: Versions<Arc<Code>>) -> Result<Arc<Kept>, Fault> {
-        let kept = Arc::new(Kept::new(self.node()?.downgrade(), plan, versions));
+    fn insert(&self, plan: Plan, versions: Versions<Arc<Code>>) -> Result<Arc<KeptService>, Fault> {
+        let kept = Arc::new(KeptService::new(self.node()?.downgrade(), plan, versions));
         self.services.lock().insert(kept.plan.name.clone(), kept.clone());
         Handle::current().spawn_boxed(self.clone().tend(kept.clone()));
         Ok(kept)
     }
 
-    async fn tend(self, kept: Arc<Kept>) {
+    async fn tend(self, kept: Arc<KeptService>) {
         let mut orphaned_for = Duration::ZERO;
         while !kept.has_ended() && orphaned_for < ORPHAN_TIMEOUT && self.node().is_ok() {
             tokio::time::sleep(TENDING_INTERVAL).await;
@@ -150,7 +149,7 @@ impl Keeper {
     }
 }
 
-impl Extension for Keeper {
+impl Extension for ServiceKeeper {
     type Msg = KeeperMsg;
     type Status = ();
 
@@ -182,8 +181,9 @@ impl Extension for Keeper {
     /// The node applies the timeout.
     async fn drain(&self, _: Duration) {
         let services = Vec::from_iter(self.services.lock().values().cloned());
-        for kept in
-            services.iter().filter(|_| self.node().is_ok_and(|it| it.members().iter().any(stays)))
+        for kept in services
+            .iter()
+            .filter(|_| self.node().is_ok_and(|it| it.members().iter().any(Member::stays)))
         {
             kept.finish_change().await;
         }

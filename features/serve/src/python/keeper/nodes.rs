@@ -7,15 +7,14 @@ use mobula_actors::Fault;
 use mobula_actors::id::NodeId;
 use mobula_node::{Member, Node, Standing, extension};
 
-use super::Keeper;
+use super::ServiceKeeper;
 use super::message::KeeperMsg;
 use crate::control::reports::{ReportMsg, qualified};
 use crate::python::code::REPLICA;
 
 /// Returns the nodes that run Python and stay when a script ends.
 pub(in crate::python) fn lasting(node: &Node) -> Vec<NodeId> {
-    let stays = |it: &Member| it.standing == Standing::Alive && !it.draining && !it.is_visitor();
-    let members = node.members().into_iter().filter(stays);
+    let members = node.members().into_iter().filter(Member::is_available);
     members.filter(|it| it.kinds.iter().any(|kind| kind == REPLICA)).map(|it| it.node).collect()
 }
 
@@ -28,7 +27,7 @@ pub(in crate::python) async fn controller_of(node: &Node, service: &str) -> Opti
 pub(in crate::python) async fn services(node: &Node) -> Result<BTreeSet<String>, Fault> {
     let (members, lasting) = (node.members(), lasting(node));
     let asked = members.iter().filter(|it| it.standing == Standing::Alive).map(async |member| {
-        let names = node.extension_on::<Keeper>(member.node)?.call(KeeperMsg::List).await;
+        let names = node.extension_on::<ServiceKeeper>(member.node)?.call(KeeperMsg::List).await;
         Some((member.node, names.ok()?))
     });
     let answers = Vec::from_iter(join_all(asked).await.into_iter().flatten());

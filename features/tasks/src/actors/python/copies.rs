@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Where the files of an actor are kept.
 #[derive(Clone)]
-pub(super) enum Keepers {
+pub(super) enum FileLocation {
     /// On the node of its creator, with which an attached actor ends anyway.
     Creator(NodeId, Secret),
     /// On [`COPIES`] nodes that run Python.
@@ -36,7 +36,7 @@ pub(super) enum Keepers {
 /// One run's access to the stored files of its actor.
 pub(super) struct Copies {
     owner: Arc<Owner>,
-    keepers: Keepers,
+    keepers: FileLocation,
     epoch: Epoch,
     /// The files that every run needs.
     pub(super) permanent: Vec<File>,
@@ -45,15 +45,15 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    pub(super) fn new(owner: Arc<Owner>, keepers: Keepers, epoch: Epoch) -> Self {
+    pub(super) fn new(owner: Arc<Owner>, keepers: FileLocation, epoch: Epoch) -> Self {
         Self { owner, keepers, epoch, permanent: Vec::new(), holders: Vec::new() }
     }
 
     /// Returns once all chosen nodes have exactly the permanent files and these states.
     pub(super) async fn store(&mut self, states: &[File]) -> Result<(), TaskError> {
         let (secret, address) = match &self.keepers {
-            Keepers::Creator(_, secret) => (*secret, None),
-            Keepers::Cluster(address) => (address.secret, Some(address.clone())),
+            FileLocation::Creator(_, secret) => (*secret, None),
+            FileLocation::Cluster(address) => (address.secret, Some(address.clone())),
         };
         let files = [&self.permanent, states].concat();
         let contents = Contents { secret, address, epoch: self.epoch, files };
@@ -71,7 +71,7 @@ impl Copies {
 
     /// Whether other nodes should have the files of a detached actor than at the last `store`.
     pub(super) fn are_misplaced(&self) -> bool {
-        matches!(self.keepers, Keepers::Cluster(_)) && self.holders != self.chosen()
+        matches!(self.keepers, FileLocation::Cluster(_)) && self.holders != self.chosen()
     }
 
     /// Copies a file to this node from any node that has it.
@@ -103,7 +103,8 @@ impl Copies {
     }
 
     async fn read(&self, node: NodeId, wanted: Digest) -> Result<Option<ObjectRef>, TaskError> {
-        let (Keepers::Creator(_, secret) | Keepers::Cluster(Address { secret, .. })) = self.keepers;
+        let (FileLocation::Creator(_, secret) | FileLocation::Cluster(Address { secret, .. })) =
+            self.keepers;
         let asked =
             self.service_on(node)?.call(|reply| ActorServiceMsg::Read(secret, wanted, reply));
         let Ok(Some(object)) = asked.await else { return Ok(None) };
@@ -118,16 +119,16 @@ impl Copies {
     }
 
     fn chosen(&self) -> Vec<NodeId> {
-        let Keepers::Cluster(_) = self.keepers else { return self.candidates() };
-        let mut chosen = self.ring(|member| member.standing == Standing::Alive && !member.draining);
+        let FileLocation::Cluster(_) = self.keepers else { return self.candidates() };
+        let mut chosen = self.ring(Member::is_available);
         chosen.truncate(COPIES);
         chosen
     }
 
     fn candidates(&self) -> Vec<NodeId> {
         match self.keepers {
-            Keepers::Creator(node, _) => vec![node],
-            Keepers::Cluster(_) => self.ring(|member| member.standing != Standing::Gone),
+            FileLocation::Creator(node, _) => vec![node],
+            FileLocation::Cluster(_) => self.ring(|member| member.standing != Standing::Gone),
         }
     }
 

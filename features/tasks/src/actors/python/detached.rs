@@ -18,7 +18,7 @@ use mobula_actors::id::{Epoch, NodeId};
 use mobula_actors::{ActorRef, CallError, DEADLINE_MAX, Fault, Reply, SpawnBoxed, Why, protocol};
 use mobula_net::Verb;
 use mobula_node::limits::TREE_REQUEST_TIMEOUT;
-use mobula_node::{ClusterTreeError, Extension, Node, Standing, WeakNode};
+use mobula_node::{ClusterTreeError, Extension, Node, WeakNode};
 use mobula_resources::store::ObjectRef;
 use mobula_supervision::{SuperviseError, Tree};
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep};
 use super::address::{Address, STOP_TIMEOUT, tree_name, tree_named};
 use super::blob_store::{Digest, File};
 use super::blueprint::{Blueprint, Rules, Wanted};
-use super::copies::{Copies, Keepers, file_of};
+use super::copies::{Copies, FileLocation, file_of};
 use super::kind::keeps_actors;
 use super::run::{Files, Origin};
 use super::service::{ActorService, ActorServiceMsg};
@@ -105,9 +105,7 @@ impl Detached {
     /// Chooses the lasting node that starts the supervisor.
     fn founder(&self, node: &Node) -> Result<(NodeId, ActorRef<Found>), TaskError> {
         let mut members = node.members();
-        members.retain(|member| {
-            keeps_actors(member) && member.standing == Standing::Alive && !member.draining
-        });
+        members.retain(|member| keeps_actors(member) && member.is_available());
         // The names of the actors spread their supervisors over the nodes.
         let number = usize::from(blake3::hash(self.name.as_bytes()).as_bytes()[0]);
         let chosen = members.get(number % members.len().max(1));
@@ -128,7 +126,8 @@ impl Detached {
     ) -> Result<Origin, TaskError> {
         let address =
             Address { name: self.name.clone(), child: wanted.id.clone(), secret: wanted.secret };
-        let mut copies = Copies::new(owner.clone(), Keepers::Cluster(address.clone()), Epoch(0));
+        let mut copies =
+            Copies::new(owner.clone(), FileLocation::Cluster(address.clone()), Epoch(0));
         let mut add = |file: File| -> Digest {
             copies.permanent.push(file.clone());
             file.digest

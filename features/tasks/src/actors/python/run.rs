@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::address::Address;
 use super::blob_store::Digest;
 use super::checkpoints::{Checkpoints, Keep};
-use super::copies::{Copies, Keepers};
+use super::copies::{Copies, FileLocation};
 use super::service::ActorService;
 use crate::error::TaskError;
 use crate::host::{Grant, Order};
@@ -112,10 +112,10 @@ impl Run {
             Origin::Attached { creator, job, inputs } => {
                 grant.terms.job = Some(job.clone());
                 let inputs = inputs.iter().map(|token| Input::new(self.owner.import(token)));
-                (copies(Keepers::Creator(*creator, self.secret)), inputs.collect(), None)
+                (copies(FileLocation::Creator(*creator, self.secret)), inputs.collect(), None)
             }
             Origin::Detached(address, files) => {
-                let mut copies = copies(Keepers::Cluster(address.clone()));
+                let mut copies = copies(FileLocation::Cluster(address.clone()));
                 let (job, inputs) = self.fetch_files(address, files, &mut copies).await?;
                 grant.terms.job = Some(job.0.clone());
                 (copies, inputs, Some(job))
