@@ -1,6 +1,7 @@
 //! A cluster has each tree once, and a planned change waits for facts and not for timers.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
@@ -29,6 +30,11 @@ impl Counter {
     pub fn count(&mut self) -> u64 {
         self.0 += 1;
         self.0
+    }
+
+    /// Only a clean move keeps this, since nothing waits for a checkpoint.
+    pub fn bump(&mut self) {
+        self.0 += 1;
     }
 }
 
@@ -104,29 +110,53 @@ fn a_host_serves_no_key_until_its_join_timeout_has_passed() {
     });
 }
 
+/// JN-1.
+#[test]
+fn the_only_seed_is_found_again_before_it_begins_another_cluster() {
+    Simulation::new().seeds(0..4).repeat_first(0).run(async |cluster| {
+        let start =
+            async |address| member_at(cluster, address).join([ADDRESSES[0]]).start().await.unwrap();
+        let seed = start(ADDRESSES[0]).await;
+        let others = [start(ADDRESSES[1]).await, start(ADDRESSES[2]).await];
+        assert_eq!(singleton(&others[0]).await.count().await, Ok(1));
+        seed.stop().await;
+        sleep(Duration::from_millis(cluster.random_below(20_000))).await;
+        assert_eq!(singleton(&start(ADDRESSES[0]).await).await.count().await, Ok(2));
+    });
+}
+
 /// DU-1.
 #[test]
-fn the_older_of_two_trees_remains_and_retains_the_checkpoints_of_the_other() {
-    simulate(async |cluster| {
-        let old = member_at(cluster, ADDRESSES[0]).start().await.unwrap();
-        let older = singleton(&old).await;
-        older.count().await.unwrap();
-        sleep(PROMPTLY).await;
-        let young = member_at(cluster, ADDRESSES[1]).start().await.unwrap();
-        let younger = singleton(&young).await;
-        for _ in 0..10 {
-            younger.count().await.unwrap();
+fn the_oldest_of_three_trees_remains_and_retains_the_checkpoints_of_the_others() {
+    Simulation::new().seeds(0..6).repeat_first(0).run(async |cluster| {
+        let (mut nodes, mut counters) = (Vec::new(), Vec::new());
+        for (address, count) in ADDRESSES.into_iter().zip([1, 10, 20]) {
+            let node = member_at(cluster, address).start().await.unwrap();
+            let counter = singleton(&node).await;
+            for _ in 0..count {
+                counter.count().await.unwrap();
+            }
+            nodes.push(node);
+            counters.push(counter);
+            sleep(PROMPTLY).await;
         }
 
-        let bridge = member_at(cluster, ADDRESSES[2]).join(ADDRESSES).start().await.unwrap();
-        all_see(&[old.clone(), young.clone(), bridge.clone()], 3).await;
-        let retained = eventually(async || young.retained_states().await.unwrap().pop()).await;
-        assert_eq!((&*retained.tree, &*retained.child), ("counter", "counter.duplicate"));
-        assert!(younger.count().await.is_err());
-        assert_eq!(singleton(&young).await.count().await, Ok(2));
-        let rescued = Counter::spec(String::new()).anywhere();
-        let rescued = old.tree("counter").await.unwrap().spawn("counter.duplicate", rescued).await;
-        assert_eq!(rescued.unwrap().count().await, Ok(11));
+        let _bridge = cluster.member().listen("127.0.0.1:0").join(ADDRESSES).start().await.unwrap();
+        all_see(&nodes, 4).await;
+        sleep(Duration::from_millis(cluster.random_below(20))).await;
+        nodes[2].stop().await;
+        let retained = eventually(async || {
+            nodes[1].retained_states().await.ok().filter(|states| states.len() == 2)
+        });
+        let (retained, tree) = (retained.await, nodes[0].tree("counter").await.unwrap());
+        let mut rescued = BTreeSet::new();
+        for state in retained {
+            let child = tree.spawn(state.child, Counter::spec(String::new()).anywhere()).await;
+            rescued.insert(child.unwrap().count().await.unwrap());
+        }
+        assert_eq!(rescued, BTreeSet::from([11, 21]));
+        assert!(counters[1].count().await.is_err());
+        assert_eq!(singleton(&nodes[1]).await.count().await, Ok(2));
     });
 }
 
@@ -179,5 +209,38 @@ fn a_tree_outlives_all_its_nodes_but_one_leaving_at_once() {
         for counter in &counters {
             assert_eq!(counter.count().await, Ok(2));
         }
+    });
+}
+
+/// DR-3, DR-4, LV-2.
+#[test]
+fn children_lose_no_message_when_all_old_nodes_stop_within_a_moment() {
+    const CHILDREN: usize = 12;
+    Simulation::new().seeds(0..8).repeat_first(0).run(async |cluster| {
+        let program = Program::new(|node| node.host::<Counter>()).with_tree(tree_of(CHILDREN));
+        let hosts = add_nodes(cluster, 6, &program).await;
+        let client = cluster.add(&Program::new(|node| node)).await;
+        let counters = children_of(&client, CHILDREN).await;
+        let drain = async |node| {
+            sleep(Duration::from_millis(cluster.random_below(20))).await;
+            timeout(FIRST_SEED_DELAY, cluster.drain(node)).await.expect("no timer has to expire");
+        };
+        let is_over = Cell::new(false);
+        let drain_old = async {
+            sleep(PROMPTLY).await;
+            join_all(hosts[..4].iter().map(&drain)).await;
+            is_over.set(true);
+        };
+        let bump = async |counter: &ActorRef<CounterMsg>| {
+            let mut sent = 0;
+            while !is_over.get() {
+                counter.bump().send().await.unwrap();
+                sent += 1;
+                sleep(Duration::from_millis(cluster.random_below(10))).await;
+            }
+            assert_eq!(counter.count().await, Ok(sent + 1));
+        };
+        join(drain_old, join_all(counters.iter().map(&bump))).await;
+        join_all(hosts[4..].iter().map(&drain)).await;
     });
 }

@@ -62,14 +62,15 @@ impl Hosting {
     ) -> Result<Verdict, Unreserved> {
         let fits = check(kind, demand, &self.kind_names, &self.labels);
         fits.map_err(|unfit| Unreserved::Unfit(unfit.to_string()))?;
-        if !self.is_open() {
-            return Err(Unreserved::Unfit("the node is leaving the cluster".into()));
-        }
         if self.lacks_authority_for(demand) {
             return Err(Unreserved::Unfit("the node cannot get a lease".into()));
         }
         let now = self.peers.membership.now();
-        Ok(self.book(|ledger| ledger.reserve(now, reservation, actor, epoch, demand)))
+        // This is decided under the lock, so that a drain sees each reservation that it has not prevented (DR-4).
+        let verdict = self.book(|ledger| {
+            self.is_open().then(|| ledger.reserve(now, reservation, actor, epoch, demand))
+        });
+        verdict.ok_or_else(|| Unreserved::Unfit("the node is leaving the cluster".into()))
     }
 
     /// Gives an open reservation its full time again.

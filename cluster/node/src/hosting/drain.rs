@@ -10,8 +10,9 @@
 //!   the actors that are already moving, of which there are at most [`MOVING_MAX`]. Actors without
 //!   such capacity stay.
 //! - **DR-2** The end of a moving actor is reported to its home once the home holds its last state.
-//! - **DR-3** A drain does not wait for the next run of an actor once all other nodes are leaving too.
-//! - **DR-4** A drain waits for a child whose tree is being taken over, as long as messages to it would.
+//! - **DR-3** A drain does not wait for the next run of an actor once all nodes that host its kind are leaving too.
+//! - **DR-4** A drain waits for a child whose tree is being taken over, as long as messages to it would, and for an
+//!   actor that has a reservation here, since its messages may be on their way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use tokio::time::Instant;
 
 use crate::Node;
 use crate::hosting::{HostedRun, Hosting};
+use crate::members::member::Member;
 use mobula_decisions::placement::{BUNDLE_KIND, Request, Where, placeable};
 
 /// The number of actors of a drained node that may move at the same time.
@@ -174,11 +176,15 @@ impl Hosting {
 
     /// Returns the actors that have handed their state to their homes, and have no node to go to (DR-3).
     fn stranded(&self) -> BTreeSet<ActorId> {
-        if !self.peers.are_all_leaving() {
-            return BTreeSet::new();
-        }
+        let members = self.peers.members();
+        let has_next_host = |kind: &str| {
+            let hosts = |it: &Member| kind == BUNDLE_KIND || it.kinds.iter().any(|own| own == kind);
+            members.iter().any(|member| member.stays() && hosts(member))
+        };
         let running = self.running();
-        let has_left = running.iter().filter(|(_, run)| run.has_moved && !run.sending);
+        let has_left = running
+            .iter()
+            .filter(|(_, run)| run.has_moved && !run.sending && !has_next_host(run.kind));
         has_left.map(|(actor, _)| *actor).collect()
     }
 
@@ -204,8 +210,9 @@ impl Hosting {
         on_their_way + next.map(|control| control.stop(Exit::Drained)).count() > 0
     }
 
-    /// Whether an actor cannot move yet, because it is starting or its tree is being taken over (DR-4).
+    /// Whether an actor cannot move yet, because it is arriving or its tree is being taken over (DR-4).
     fn expects_movable(&self) -> bool {
+        let (_, reservations) = self.books().ledger.counts();
         let runs = Vec::from_iter(self.running().iter().filter(|(_, run)| run.moves).map(
             |(actor, run)| {
                 let is_on_cluster = run.position.as_ref().is_some_and(|it| it.is_on_cluster());
@@ -213,8 +220,9 @@ impl Hosting {
             },
         ));
         let is_orphan = |(actor, home)| self.routing.expects_successor(actor, home);
-        runs.into_iter().any(|(is_starting, child)| is_starting || child.is_some_and(is_orphan))
-            && !self.peers.are_all_leaving()
+        let is_expected =
+            |(is_starting, child): (bool, Option<_>)| is_starting || child.is_some_and(is_orphan);
+        (reservations > 0 || runs.into_iter().any(is_expected)) && !self.peers.are_all_leaving()
     }
 
     /// Returns the actors here that their homes would start elsewhere.

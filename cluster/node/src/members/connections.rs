@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::members::dials::{REDIAL_INTERVAL, Requested};
 use crate::members::peers::Peers;
 use crate::members::protocol::MemberMsg;
-use crate::members::seeds::SEARCH_INTERVAL;
+use crate::members::seeds::LEFT_SEED_INTERVAL;
 
 /// In a cluster of more members, the heartbeats of unused links would be most of an idle node's work.
 const FAST_HEARTBEATS_MAX: usize = 32;
@@ -79,7 +79,7 @@ impl Peers {
             if needs_all {
                 missing.extend(self.missing_links());
                 missing.extend(self.missing_circuits());
-                let is_search_due = last_search.elapsed() >= SEARCH_INTERVAL;
+                let is_search_due = last_search.elapsed() >= LEFT_SEED_INTERVAL;
                 if is_search_due {
                     last_search = Instant::now();
                 }
@@ -146,15 +146,11 @@ impl Peers {
     }
 
     /// The seeds that are no living members. One that is gone may be started again without knowing any other node, so
-    /// it is not forgotten. But if it has left some time ago, it is dialled only in a search.
+    /// it is not forgotten. But if it has left, it is dialled only in a search.
     fn missing_seeds(&self, is_search: bool) -> Vec<(PeerKey, String)> {
         let driven = self.membership.driven();
         let is_missing = |key| match driven.gossip.member(key) {
-            Some(member) if member.state == State::Left => {
-                is_search
-                    || driven
-                        .is_gone_since_less_than(NodeId { key, boot: member.boot }, SEARCH_INTERVAL)
-            }
+            Some(member) if member.state == State::Left => is_search,
             member => member.is_none_or(|member| member.state.is_gone()),
         };
         // In a large cluster, the dials of gossip to dead members are enough.

@@ -142,7 +142,7 @@ impl Membership {
 
     /// Whether this node has learned within the given time that `node` is dead or has left.
     pub(crate) fn is_gone_since_less_than(&self, node: NodeId, time: Duration) -> bool {
-        self.driven().is_gone_since_less_than(node, time)
+        self.driven().gone.get(&node).is_some_and(|since| since.elapsed() < time)
     }
 
     /// Returns how many nodes are reachable and how many are in the view of this node, itself included in
@@ -428,10 +428,6 @@ impl Peers {
 }
 
 impl Driven {
-    pub(super) fn is_gone_since_less_than(&self, node: NodeId, time: Duration) -> bool {
-        self.gone.get(&node).is_some_and(|since| since.elapsed() < time)
-    }
-
     /// Returns whether the node has only now turned out to be a visitor.
     fn note_visitor(&mut self, node: NodeId, me: NodeId, now: Time) -> bool {
         if self.visitors.contains(&node) {

@@ -10,13 +10,18 @@ use std::time::Duration;
 
 use mobula_actors::id::PeerKey;
 use mobula_net::{Net, NetError, split_address};
+use tokio::time::{sleep, timeout};
 
+use crate::members::joining::FIRST_SEED_DELAY;
 use crate::members::peers::Peers;
 
 /// How often a node that knows no other one dials the addresses that it was told to join.
 const DIAL_AGAIN: Duration = Duration::from_millis(250);
 /// How often it looks for addresses of unknown nodes among them afterwards.
-pub(super) const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
+/// How often it dials a seed that has left. If that is the first seed and is started again, it must be found before it
+/// begins another cluster.
+pub(super) const LEFT_SEED_INTERVAL: Duration = FIRST_SEED_DELAY.checked_div(3).unwrap();
 
 /// The nodes that a node was told to join.
 #[derive(Debug, Default)]
@@ -72,7 +77,11 @@ impl Seeds {
             return first == key;
         }
         let found = self.resolved.first().map_or(&[][..], Vec::as_slice);
-        let is_own = |found: &String| addresses.iter().any(|own| without_key(own) == found);
+        let is_own = |found: &String| {
+            // Debian resolves the name of its own host to this address, which no interface lists.
+            let listed = found.replace("/127.0.1.1/", "/127.0.0.1/");
+            addresses.iter().map(|own| without_key(own)).any(|own| own == found || own == listed)
+        };
         ["/ip4/", "/ip6/"].into_iter().any(|family| {
             let mut of_family = found.iter().filter(|it| it.starts_with(family)).peekable();
             of_family.peek().is_some() && of_family.all(is_own)
@@ -151,7 +160,8 @@ impl Peers {
             || !self.membership.has_joined() || self.membership.driven().gossip.living_count() <= 1;
         let mut warned = false;
         while !seeds.is_empty() {
-            let _ = tokio::time::timeout(SEARCH_INTERVAL, self.until(is_urgent)).await;
+            let _ =
+                timeout(SEARCH_INTERVAL, self.until(|| is_urgent() || self.has_lost_seed())).await;
             let known = self.known_addresses();
             for (index, seed) in seeds.iter().enumerate() {
                 match seed.resolve().await {
@@ -172,8 +182,19 @@ impl Peers {
                     Err(_) => {}
                 }
             }
-            tokio::time::sleep(DIAL_AGAIN).await;
+            sleep(if is_urgent() { DIAL_AGAIN } else { LEFT_SEED_INTERVAL }).await;
         }
+    }
+
+    /// Whether a seed without a key has belonged to a member that is gone, and belongs to no living one.
+    fn has_lost_seed(&self) -> bool {
+        let driven = self.membership.driven();
+        let is_lost = |seed: &String| {
+            let mut there =
+                driven.gossip.members().filter(|it| without_key(it.address) == seed).peekable();
+            there.peek().is_some() && there.all(|member| member.state.is_gone())
+        };
+        !driven.gossip.is_large() && driven.seeds.resolved.iter().flatten().any(is_lost)
     }
 
     /// Whether this node is the first of its own seeds.

@@ -174,8 +174,12 @@ impl Children {
 
     /// Records a child that this node takes over from a dead home. Requests for its location wait until
     /// a run is [`ordered`](Self::ordered), or the child is [dropped](Self::drop_inherited).
-    pub(crate) fn inherit(&self, actor: ActorId) {
-        let inherited = || Child { inherited: true, ..Child::new(Epoch(0), Restart::Permanent) };
+    pub(crate) fn inherit(&self, actor: ActorId, tree: TreeKey) {
+        let inherited = || Child {
+            inherited: true,
+            tree: Some(tree),
+            ..Child::new(Epoch(0), Restart::Permanent)
+        };
         self.children().entry(actor).or_insert_with(inherited);
     }
 

@@ -80,6 +80,12 @@ impl TreeKey {
     }
 }
 
+impl RootEntry {
+    fn follows(&self, other: &Self) -> bool {
+        (self.founded, self.term) > (other.founded, other.term)
+    }
+}
+
 impl RootTable {
     pub(crate) fn entry(&self, tree: TreeKey, root: NodeId) -> Option<RootEntry> {
         self.trees.lock().get(&tree)?.get(&root).cloned()
@@ -123,12 +129,22 @@ impl Routing {
         older.map(|(root, _)| *root)
     }
 
+    /// Whether a tree has a later root than `home`, which has not found this child or its record.
+    pub(crate) fn has_started_without(&self, tree: TreeKey, home: NodeId, child: ActorId) -> bool {
+        let trees = self.roots.trees.lock();
+        let Some(entries) = trees.get(&tree) else { return false };
+        entries.iter().any(|(root, entry)| {
+            entries.get(&home).is_none_or(|earlier| entry.follows(earlier))
+                && self.is_ruling(*root, entry)
+                && !entry.origins.contains(&child.origin)
+        })
+    }
+
     /// Whether an actor may belong to a tree that is waiting for its next root (RB-3).
     pub(super) fn may_be_in_vacant_tree(&self, actor: ActorId) -> bool {
         let is_vacant = |entries: &Entries, (root, entry): (&NodeId, &RootEntry)| {
             let is_successor = |(other, next): (&NodeId, &RootEntry)| {
-                (next.founded, next.term) > (entry.founded, entry.term)
-                    && self.is_ruling(*other, next)
+                next.follows(entry) && self.is_ruling(*other, next)
             };
             entry.origins.contains(&actor.origin)
                 && !self.is_ruling(*root, entry)

@@ -5,8 +5,8 @@
 //! The other one logs an error and stops, and the remaining tree retains its checkpoints.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use mobula_actors::id::NodeId;
 use mobula_actors::{Payload, Reply, SpawnBoxed};
 use mobula_decisions::council::Input;
@@ -22,15 +22,13 @@ use crate::trees::protocol::TreeMsg;
 use crate::trees::records::{has_code, state_of};
 use crate::trees::requests::RootRequest;
 use crate::trees::retained::retained_fact;
-use crate::trees::root::TreeRoot;
+use crate::trees::root::SPEC;
 use crate::trees::stored_spec::StoredSpec;
 
-/// What is appended to the id of a child under which its checkpoint is retained.
-const SUFFIX: &str = ".duplicate";
-
-/// The last checkpoint of a child of the tree that has ended.
+/// A checkpoint of the tree that has ended.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct DuplicateState {
+    /// The id under which it is retained.
     child: String,
     kind: String,
     state: Payload,
@@ -39,19 +37,21 @@ pub(crate) struct DuplicateState {
 impl Trees {
     /// Begins to end each tree whose root is here if an older one has its name.
     pub(super) fn end_duplicates(self: &Arc<Self>) {
-        for id in self.councils.ruled() {
-            let older = self.routing.root_of_older(TreeKey::of(&id.name), self.founded(&id));
-            let Some((older, root)) = older.zip(self.councils.tree_root(&id)) else { continue };
-            if root.is_yielding.swap(true, Ordering::SeqCst) {
-                continue;
-            }
-            let trees = self.clone();
-            self.peers.system.runtime().spawn_boxed(async move {
-                if trees.has_precedence(older, &id).await {
-                    trees.end_duplicate(&id, &root, older).await;
+        let ruled = self.councils.ruled();
+        // They are ordered by name.
+        for same_name in ruled.chunk_by(|one, other| one.name == other.name) {
+            for id in same_name {
+                let founded = self.founded(id);
+                let older = if same_name.iter().any(|other| self.founded(other) < founded) {
+                    Some(self.peers.id)
+                } else {
+                    self.routing.root_of_older(TreeKey::of(&id.name), founded)
+                };
+                if let Some(older) = older.filter(|_| self.ending.lock().insert(id.clone())) {
+                    let ended = self.clone().end_if_duplicate(id.clone(), older);
+                    self.peers.system.runtime().spawn_boxed(ended);
                 }
-                root.is_yielding.store(false, Ordering::SeqCst);
-            });
+            }
         }
     }
 
@@ -65,38 +65,48 @@ impl Trees {
     ) {
         let DuplicateState { child, kind, state } = duplicate;
         // A child could later start from this state (CR-2).
-        if !is_code_kind(&kind) || self.peers.has_code_right(from) {
-            let (key, fact) = retained_fact(&format!("{child}{SUFFIX}"), &kind, state.0);
+        let is_permitted = !is_code_kind(&kind) || self.peers.has_code_right(from);
+        if is_permitted && !self.ending.lock().contains(id) {
+            let (key, fact) = retained_fact(&child, &kind, state.0);
             self.have_kept(id, key, fact, Box::new(move || retained.send(())));
         }
     }
 
-    /// Asks whether another root still has its tree, since its entry in the table may be outdated.
-    async fn has_precedence(&self, other: NodeId, id: &CouncilId) -> bool {
-        let is_code = self.councils.read(id, |council| has_code(council.charter())) == Some(true);
-        let module =
-            self.peers.module(other).filter(|_| !is_code || self.peers.has_code_right(other));
-        let Some(module) = module else { return false };
-        let founded =
-            module.call(|founded| TreeMsg::Founded { name: id.name.clone(), founded }).await;
-        matches!(founded, Ok(Some(founded)) if founded < self.founded(id))
+    async fn end_if_duplicate(self: Arc<Self>, id: CouncilId, older: NodeId) {
+        if older == self.peers.id || self.has_older_tree(older, &id).await {
+            self.end_duplicate(&id, older).await;
+        }
+        self.ending.lock().remove(&id);
+        self.councils.changed.notify_waiters();
     }
 
-    async fn end_duplicate(self: &Arc<Self>, id: &CouncilId, root: &TreeRoot, older: NodeId) {
-        let Some(tree) = root.tree().filter(|_| !root.has_stepped_down()) else { return };
+    /// Asks whether another root still has its tree, since its entry in the table may be outdated.
+    async fn has_older_tree(&self, other: NodeId, id: &CouncilId) -> bool {
+        let is_code = self.councils.read(id, |council| has_code(council.charter())) == Some(true);
+        let is_believed = !is_code || self.peers.has_code_right(other);
+        let Some(module) = self.peers.module(other).filter(|_| is_believed) else { return false };
+        let founded = module.call(|founded| TreeMsg::Founded { name: id.name.clone(), founded });
+        matches!(founded.await, Ok(Some(founded)) if founded < self.founded(id))
+    }
+
+    async fn end_duplicate(self: &Arc<Self>, id: &CouncilId, older: NodeId) {
+        let root = self.councils.tree_root(id);
+        let tree = root.as_ref().and_then(|root| root.tree());
+        // A root that is still starting its children gives way when it has done so.
+        if root.as_ref().is_some_and(|root| tree.is_none() || root.has_stepped_down()) {
+            return;
+        }
         tracing::error!(
             target: "mobula::node", tree = id.name, other = self.peers.membership.name_of(older),
             "an older tree of this name runs on another node, so this one stops, and references to its children \
              fail; `mobula retained` lists its checkpoints. Give every node seeds, so that none starts alone"
         );
-        tree.stop(STOP_TIMEOUT).await;
+        if let Some(tree) = tree {
+            tree.stop(STOP_TIMEOUT).await;
+        }
         self.step_council(id, Input::Close);
-        let mut spec = StoredSpec::clone(&root.spec.lock());
-        self.restore_added(id, &mut spec);
         let remaining = ClusterTree::new(Arc::downgrade(self), id.name.clone());
-        for child in spec.parts.children {
-            let Some(state) = self.councils.fact(id, &state_of(&child.id)) else { continue };
-            let state = DuplicateState { child: child.id, kind: child.kind, state: Payload(state) };
+        for state in self.states_of_duplicate(id) {
             let request = |retained| RootRequest::Retain(state.clone(), retained);
             if let Err(error) = remaining.ask(TREE_REQUEST_TIMEOUT, request).await {
                 tracing::error!(
@@ -105,5 +115,25 @@ impl Trees {
                 );
             }
         }
+    }
+
+    /// Returns the checkpoints of the children and the retained ones, under ids that no other duplicate has.
+    fn states_of_duplicate(&self, id: &CouncilId) -> Vec<DuplicateState> {
+        let renamed = |child: String, kind, state: Bytes| DuplicateState {
+            child: format!("{child}.duplicate-{}", id.started),
+            kind,
+            state: Payload(state),
+        };
+        let retained = self.all_retained(id).into_iter();
+        let mut states =
+            Vec::from_iter(retained.map(|(it, state)| renamed(it.child, it.kind, state)));
+        let spec = self.councils.fact(id, SPEC).and_then(|spec| StoredSpec::decode(&spec).ok());
+        let Some(mut spec) = spec else { return states };
+        self.restore_added(id, &mut spec);
+        for child in spec.parts.children {
+            let state = self.councils.fact(id, &state_of(&child.id));
+            states.extend(state.map(|state| renamed(child.id, child.kind, state)));
+        }
+        states
     }
 }

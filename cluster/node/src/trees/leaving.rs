@@ -8,7 +8,6 @@
 //! - **LV-2** A root steps down only when the council and the hosts of the children know that it has released the tree.
 //!   It leaves when its successor has adopted the children.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -32,7 +31,10 @@ impl Trees {
     /// Returns when the trees that this node stores can continue without it.
     pub(crate) async fn leave_councils(&self) {
         let seats = self.councils.occupied();
-        let left = join_all(seats.iter().map(|id| self.leave_council(id)));
+        let left = async {
+            join_all(seats.iter().map(|id| self.leave_council(id))).await;
+            self.until_council(|| self.ending.lock().is_empty()).await;
+        };
         tokio::select! {
             biased;
             () = self.peers.fenced() => {}
@@ -75,7 +77,8 @@ impl Trees {
 
     async fn leave_council(&self, id: &CouncilId) {
         loop {
-            self.until_council(|| !self.is_between_roots(id)).await;
+            let is_ending = || self.ending.lock().contains(id);
+            self.until_council(|| !is_ending() && !self.is_between_roots(id)).await;
             let Some(root) = self.root_of_council(id) else { return };
             if root == self.peers.id {
                 let Some(tree_root) = self.councils.tree_root(id) else { return };
@@ -112,10 +115,13 @@ impl Trees {
     async fn pass_on(&self, id: &CouncilId, root: &TreeRoot) {
         self.look_for_members();
         self.change_council(id, |council, now, out| council.withdraw(now, self.peers.id, out));
-        // A start that waits for room would never end, and it finds none if all nodes are leaving.
-        let patience = if self.peers.are_all_leaving() { Duration::ZERO } else { STARTS_TIMEOUT };
+        let is_released = self.councils.flush(id).await && self.release(id);
+        // A start that waits for room would never end.
+        let patience = if is_released { STARTS_TIMEOUT } else { Duration::ZERO };
         let _no_starts = timeout(patience, root.starts.write()).await;
-        let is_released = self.councils.flush(id).await && self.release(id).await;
+        if is_released {
+            self.until_release_is_known(id).await;
+        }
         root.step_down();
         if !is_released || self.peers.has_member_of_previous_release() {
             return;
@@ -133,9 +139,8 @@ impl Trees {
         }
     }
 
-    /// Permits a successor to adopt the children, and waits until all whom that concerns know it. Returns `false` if
-    /// there is no successor.
-    async fn release(&self, id: &CouncilId) -> bool {
+    /// Permits a successor to adopt the children. Returns `false` if there is none.
+    fn release(&self, id: &CouncilId) -> bool {
         let tree = TreeKey::of(&id.name);
         let has_successors = self.successor(id, &self.peers.members()).is_some();
         let Some(entry) = self.routing.roots.entry(tree, self.peers.id) else { return false };
@@ -145,10 +150,13 @@ impl Trees {
             return false;
         }
         self.peers.announce_hand_over(&entry.origins);
-        let mut concerned: BTreeSet<NodeId> = self.routing.children.hosts_of(tree);
+        true
+    }
+
+    async fn until_release_is_known(&self, id: &CouncilId) {
+        let mut concerned = self.routing.children.hosts_of(TreeKey::of(&id.name));
         concerned.extend(self.councils.read(id, Council::concerns).unwrap_or_default());
         self.peers.until(|| concerned.iter().all(|node| self.routing.roots.has_told(*node))).await;
-        true
     }
 
     fn has_adopted(&self, id: &CouncilId) -> bool {

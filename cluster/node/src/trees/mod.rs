@@ -28,14 +28,14 @@ pub(crate) mod stored_root;
 pub(crate) mod stored_spec;
 mod updates;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock, Weak};
 
 use mobula_actors::id::NodeId;
 use parking_lot::Mutex;
 
 use self::claims::Claims;
-use self::councils::Councils;
+use self::councils::{CouncilId, Councils};
 use crate::hosting::Hosting;
 use crate::local_trees::LocalTrees;
 use crate::members::peer_events::PeerEvents;
@@ -52,6 +52,8 @@ pub(crate) struct Trees {
     councils: Councils,
     claims: Claims,
     declarations: declarations::Declarations,
+    /// The trees that are giving way to older ones of the same name.
+    ending: Mutex<BTreeSet<CouncilId>>,
     /// The names of the trees that have a [`stored_root`] here, each with whether it has a successor.
     stored: Mutex<HashMap<String, bool>>,
     /// The trees that were started or taken over by this node.
@@ -70,6 +72,7 @@ impl Trees {
             councils: Councils::default(),
             claims: Claims::default(),
             declarations: declarations::Declarations::default(),
+            ending: Mutex::default(),
             stored: Mutex::default(),
             started: Arc::default(),
             placer: OnceLock::new(),

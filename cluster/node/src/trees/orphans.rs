@@ -31,7 +31,7 @@ use crate::placing::pending_start::PendingStart;
 use crate::routing::HostedActors;
 use crate::routing::children::Located;
 use crate::routing::protocol::RoutingMsg;
-use crate::routing::roots::ORPHAN_GRACE;
+use crate::routing::roots::{ORPHAN_GRACE, TreeKey};
 use crate::trees::Trees;
 use crate::trees::protocol::TreeMsg;
 use crate::trees::stored_spec::StoredSpec;
@@ -83,13 +83,15 @@ impl Hosting {
         hosted.map(|(actor, hosted)| (*actor, hosted.epoch)).collect()
     }
 
-    /// Returns the hosted actors with this home that belong to trees on the cluster.
-    fn on_cluster_from(&self, home: NodeId) -> Vec<(ActorId, Epoch)> {
+    /// Returns the hosted actors with this home that belong to trees on the cluster, each with its tree.
+    fn on_cluster_from(&self, home: NodeId) -> Vec<(TreeKey, ActorId, Epoch)> {
         let running = self.running();
-        let hosted = running.iter().filter(|(_, hosted)| {
-            hosted.home == home && hosted.position.as_ref().is_some_and(|it| it.is_on_cluster())
+        let hosted = running.iter().filter(|(_, hosted)| hosted.home == home);
+        let in_tree = hosted.filter_map(|(actor, hosted)| {
+            let position = hosted.position.as_ref().filter(|position| position.is_on_cluster())?;
+            Some((position.tree.key(), *actor, hosted.epoch))
         });
-        hosted.map(|(actor, hosted)| (*actor, hosted.epoch)).collect()
+        in_tree.collect()
     }
 
     /// Returns the runs of a tree on this node that can be adopted, each with its home.
@@ -158,11 +160,13 @@ impl Trees {
     /// to them wait from now on until the tree has started. Returns the children.
     pub(crate) fn inherit(
         &self,
+        tree: &str,
         makers: BTreeSet<NodeId>,
         children: &[PreviousChild],
     ) -> Vec<ActorId> {
+        let tree = TreeKey::of(tree);
         for child in children {
-            self.routing.children.inherit(child.actor);
+            self.routing.children.inherit(child.actor, tree);
         }
         for maker in makers {
             self.routing.successors.enter(maker, self.peers.id);
@@ -175,11 +179,12 @@ impl Trees {
     /// order to end one for a violation, so this waits until they know of the succession (HE-2).
     pub(crate) async fn inherit_orphans(
         &self,
+        tree: &str,
         orphans: &[(NodeId, Orphan)],
         running: &[PreviousChild],
     ) -> Vec<ActorId> {
         let makers = orphans.iter().map(|(_, orphan)| orphan.made_by).collect();
-        let inherited = self.inherit(makers, running);
+        let inherited = self.inherit(tree, makers, running);
         let mut hosts = BTreeSet::from_iter(orphans.iter().map(|(host, _)| *host));
         hosts.remove(&self.peers.id);
         join_all(hosts.into_iter().map(|host| self.routing.announce_successions(host))).await;
@@ -273,9 +278,9 @@ impl Trees {
         let mut looks = tokio::time::interval(ROOT_CHECK_INTERVAL);
         while !self.hosting.hosted_from(home).is_empty() {
             looks.tick().await;
-            for (actor, epoch) in self.hosting.on_cluster_from(home) {
+            for (tree, actor, epoch) in self.hosting.on_cluster_from(home) {
                 let address = Address { actor, epoch, node: self.peers.id, home };
-                if self.hosting.is_orphan(actor) && self.is_replaced(address).await {
+                if self.hosting.is_orphan(actor) && self.is_replaced(tree, address).await {
                     self.hosting.end_hosted(actor, Some(epoch), Exit::Fenced(epoch.next()), true);
                     self.hosting.retire_hosted(actor, epoch);
                 }
@@ -283,10 +288,13 @@ impl Trees {
         }
     }
 
-    /// Whether a successor of its home knows another run of an orphan. One that knows no run may not have looked for
-    /// it yet.
-    async fn is_replaced(&self, orphan: Address) -> bool {
-        let Address { actor, epoch, node, .. } = orphan;
+    /// Whether the tree of an orphan has started without it, or a successor of its home knows another run. One that
+    /// knows no run may not have looked for it yet.
+    async fn is_replaced(&self, tree: TreeKey, orphan: Address) -> bool {
+        let Address { actor, epoch, node, home } = orphan;
+        if self.routing.has_started_without(tree, home, actor) {
+            return true;
+        }
         for home in self.routing.homes(&orphan).into_iter().filter_map(|it| self.peers.module(it)) {
             let answer = home.call(|reply| RoutingMsg::Locate { actor, next: false, reply }).await;
             if let Ok(Located::At(newest_node, newest)) = answer {

@@ -169,7 +169,7 @@ impl Trees {
             let id = child.id.clone();
             children.push(PreviousChild { id, actor, last, run: None, state: None });
         }
-        inherited.extend(self.inherit(makers, &children));
+        inherited.extend(self.inherit(&id.name, makers, &children));
         children
     }
 

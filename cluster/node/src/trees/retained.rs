@@ -48,9 +48,9 @@ pub struct RetainedState {
 
 /// What stands before a retained checkpoint in its fact.
 #[derive(Serialize, Deserialize)]
-struct Header {
-    child: String,
-    kind: String,
+pub(super) struct Header {
+    pub(super) child: String,
+    pub(super) kind: String,
     /// By the clock of the root that has removed the child.
     expires: SystemTime,
 }
@@ -139,7 +139,7 @@ impl Trees {
         self.remove_facts(id, &Vec::from_iter(keys));
     }
 
-    fn all_retained(&self, id: &CouncilId) -> Vec<(Header, Bytes)> {
+    pub(super) fn all_retained(&self, id: &CouncilId) -> Vec<(Header, Bytes)> {
         let all =
             self.councils.read(id, |council| council.facts(RETAINED).flat_map(split).collect());
         all.unwrap_or_default()

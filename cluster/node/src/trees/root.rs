@@ -67,8 +67,6 @@ pub(crate) struct TreeRoot {
     pub(super) starts: RwLock<()>,
     /// The number of running children that this root has yet to adopt.
     unadopted: AtomicUsize,
-    /// Whether it is giving way to an older tree of the same name.
-    pub(super) is_yielding: AtomicBool,
     /// The epoch with which the supervisor is fenced if the root steps down.
     next_epoch: Epoch,
     tree: OnceLock<Tree>,
@@ -88,7 +86,6 @@ impl TreeRoot {
             starts: RwLock::default(),
             // The children have not been looked for yet.
             unadopted: AtomicUsize::new(usize::MAX),
-            is_yielding: AtomicBool::new(false),
             next_epoch: Epoch::before_term(term + 1).next(),
             tree: OnceLock::new(),
             has_stepped_down: AtomicBool::new(false),
@@ -155,7 +152,7 @@ impl Placer {
         let tree = TreeId { founder: Some(trees.peers.id.key), name: name.into() };
         let orphans = trees.find_orphans(&tree).await;
         let former = previous_children(&orphans);
-        let inherited = trees.inherit_orphans(&orphans, &former).await;
+        let inherited = trees.inherit_orphans(name, &orphans, &former).await;
         let tree = resume(&trees.peers.system, spawner, spec, former).await;
         trees.routing.children.drop_inherited(inherited);
         let tree = tree?;
@@ -294,7 +291,7 @@ impl Placer {
         self.announce(&id, &stored).await;
         let orphans = trees.find_orphans_of(&name, &stored).await;
         let former = previous_children(&orphans);
-        let inherited = trees.inherit_orphans(&orphans, &former).await;
+        let inherited = trees.inherit_orphans(&name, &orphans, &former).await;
         let tree = self.raise(&id, &root, &stored, spec, former).await;
         trees.routing.children.drop_inherited(inherited);
         if tree.is_ok() {
@@ -377,12 +374,13 @@ impl Placer {
     /// the elected root.
     pub(crate) async fn take_over(self: Arc<Self>, id: CouncilId, term: u64) {
         let (mut wait, mut inherited) = (RETRY_MIN, Vec::new());
-        while self.trees.councils.rules(&id) {
+        while self.trees.councils.ruled().contains(&id) {
             match self.succeed(&id, term, &mut inherited).await {
                 Ok(tree) => {
                     self.trees.started.add(tree, &self.trees.peers.engine);
                     break;
                 }
+                Err(_) if !self.trees.councils.rules(&id) => break,
                 Err(why) => {
                     tracing::warn!(
                         target: "mobula::node", tree = id.name, why,
@@ -405,6 +403,10 @@ impl Placer {
         inherited: &mut Vec<ActorId>,
     ) -> Result<Tree, String> {
         let trees = &self.trees;
+        if trees.councils.ruled().iter().any(|other| other.name == id.name && other != id) {
+            trees.end_duplicates();
+            return Err("this node is the root of another tree of the same name".into());
+        }
         let spec = trees.councils.fact(id, SPEC).ok_or("the council does not hold its spec")?;
         let mut spec = StoredSpec::decode(&spec)?;
         if let Some(declared) = trees.declarations.of(id) {
@@ -421,7 +423,7 @@ impl Placer {
         let recorded = trees.recorded_children(id, term, &stored, inherited);
         let orphans = trees.find_orphans_of(&id.name, &stored).await;
         let running = previous_children(&orphans);
-        inherited.extend(trees.inherit_orphans(&orphans, &running).await);
+        inherited.extend(trees.inherit_orphans(&id.name, &orphans, &running).await);
         let former = trees.newest(id, term, recorded, running);
         trees.leave_out_lost(id, &root, &mut stored, &former);
         let tree = self.raise(id, &root, &stored, stored.spec(trees)?, former).await;

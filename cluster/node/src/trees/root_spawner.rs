@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use mobula_actors::carrier::{BoxFuture, Carrier};
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::spawner::{Child, Notice, Request, Spawner, Started, TreePath, Watch};
+use mobula_actors::spawner::{Child, Notice, Order, Request, Spawner, Started, TreePath, Watch};
 use mobula_actors::{Control, Exit, Fault, SpawnError};
 use mobula_decisions::council::{Council, Input};
 use mobula_supervision::ChildParts;
@@ -205,12 +205,13 @@ impl Spawner for RootSpawner {
             if this.root.has_stepped_down() {
                 return Err(SpawnError::Stopping);
             }
-            let is_adoption = request.order.adopted_from.is_some();
+            let Order { id: actor, epoch, ref watch, adopted_from, .. } = request.order;
+            let watch = watch.clone();
             let Started { child, reference } = this.start_and_record(request).await?;
-            if is_adoption {
+            if adopted_from.is_some() {
                 this.trees().count_adopted(&this.root, 1);
             }
-            let child = Arc::new(RootChild { child, root: this.root.clone() });
+            let child = Arc::new(RootChild { child, root: this.root.clone(), actor, epoch, watch });
             Ok(Started { child, reference })
         })
     }
@@ -260,6 +261,25 @@ impl Watch for CheckpointRecorder {
 struct RootChild {
     child: Arc<dyn Child>,
     root: Arc<TreeRoot>,
+    actor: ActorId,
+    epoch: Epoch,
+    watch: Option<Arc<dyn Watch>>,
+}
+
+impl RootChild {
+    /// Ends the child. If it belongs to the next root, its supervisor is only told so, and does not wait for it.
+    fn end(&self, end: impl FnOnce(&dyn Child)) {
+        if !self.root.has_stepped_down() {
+            return end(&*self.child);
+        }
+        if let Some(watch) = &self.watch {
+            watch.notice(Notice::Ended {
+                actor: self.actor,
+                epoch: self.epoch,
+                exit: Exit::Shutdown,
+            });
+        }
+    }
 }
 
 impl Child for RootChild {
@@ -268,21 +288,15 @@ impl Child for RootChild {
     }
 
     fn stop(&self, exit: Exit) {
-        if !self.root.has_stepped_down() {
-            self.child.stop(exit);
-        }
+        self.end(|child| child.stop(exit));
     }
 
     fn drain(&self) {
-        if !self.root.has_stepped_down() {
-            self.child.drain();
-        }
+        self.end(|child| child.drain());
     }
 
     fn kill(&self) {
-        if !self.root.has_stepped_down() {
-            self.child.kill();
-        }
+        self.end(|child| child.kill());
     }
 
     fn retire(&self) {

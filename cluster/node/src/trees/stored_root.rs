@@ -98,10 +98,10 @@ impl StoredRoot {
         dead_makers: BTreeSet<NodeId>,
     ) -> Result<Tree, SuperviseError> {
         let trees = &self.placer.trees;
-        let mut inherited = trees.inherit(dead_makers, &recorded);
+        let mut inherited = trees.inherit(&self.name, dead_makers, &recorded);
         let orphans = trees.find_orphans(&self.id()).await;
         let running = previous_children(&orphans);
-        inherited.extend(trees.inherit_orphans(&orphans, &running).await);
+        inherited.extend(trees.inherit_orphans(&self.name, &orphans, &running).await);
         let tree = resume(&trees.peers.system, spawner, spec, merge(recorded, running)).await;
         trees.routing.children.drop_inherited(inherited);
         let tree = tree?;
