@@ -116,9 +116,12 @@ impl Trees {
         self.look_for_members();
         self.change_council(id, |council, now, out| council.withdraw(now, self.peers.id, out));
         let is_released = self.councils.flush(id).await && self.release(id);
-        // A start that waits for room would never end.
-        let patience = if is_released { STARTS_TIMEOUT } else { Duration::ZERO };
-        let _no_starts = timeout(patience, root.starts.write()).await;
+        // A start that waits for room would never end, and it finds none if no member stays.
+        let _no_starts = tokio::select! {
+            biased;
+            paused = timeout(STARTS_TIMEOUT, root.starts.write()) => paused.ok(),
+            () = self.until_council(|| self.successor(id, &self.peers.members()).is_none()) => None,
+        };
         if is_released {
             self.until_release_is_known(id).await;
         }
