@@ -22,7 +22,7 @@ impl Node {
                 let extensions = &clustered.cluster.extensions;
                 extensions.stop(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
                 finish_by(deadline, clustered.placer.mailboxes_arrived()).await;
-                clustered.cluster.trees.leave_councils().await;
+                clustered.cluster.trees.leave_councils(deadline).await;
                 clustered.cluster.trees.step_down_all();
             }
             for tree in self.0.trees.take().iter().rev() {

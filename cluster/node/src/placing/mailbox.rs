@@ -6,6 +6,7 @@ use std::time::Duration;
 use mobula_actors::id::NodeId;
 use mobula_actors::spawner::Request;
 use mobula_actors::{CallError, OnRestart, Why};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::hosting::forwarding::Move;
@@ -18,26 +19,37 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(600);
 const FORWARD_TIMEOUT_SHORT: Duration = Duration::from_secs(3);
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Marks a mailbox that has left one node, and whose actor has not started on the next.
+type Travelling = watch::Receiver<()>;
+
 impl Placer {
     /// Has the waiting messages of a child forwarded to the node with its new reservation (FW-1),
-    /// and ends its previous cell.
-    pub(crate) async fn bring_mailbox(&self, request: &Request, to: NodeId, reservation: u128) {
+    /// and ends its previous cell. The messages count as travelling until the result is dropped.
+    pub(crate) async fn bring_mailbox(
+        &self,
+        request: &Request,
+        to: NodeId,
+        reservation: u128,
+    ) -> Option<Travelling> {
         let (actor, epoch) = (request.order.id, request.order.epoch);
         let last_run = || Some(request.previous.as_ref()?.node().unwrap_or(self.hosting.peers.id));
-        let Some(from) = self.routing.children.failed_at(actor).or_else(last_run) else { return };
-        if from == to {
-            // The actor continues in its cell.
-            return;
-        }
-        if request.order.on_restart == OnRestart::Keep
+        // On the same node, the actor continues in its cell.
+        let from =
+            self.routing.children.failed_at(actor).or_else(last_run).filter(|from| *from != to)?;
+        let mut travelling =
+            (request.order.on_restart == OnRestart::Keep).then(|| self.travelling.subscribe());
+        if travelling.is_some()
             && let Err(why) = self.forward(from, Move { actor, epoch, to, reservation }).await
         {
             tracing::debug!(target: "mobula::node", %actor, %from, %why, "a mailbox could not be forwarded");
+            travelling = None;
         }
         self.hosting.peers.tell(from, HostingMsg::Retire { actor, epoch });
+        travelling
     }
 
-    /// Waits until no mailbox of a child is between two nodes, where it would be lost with this home (RE-3).
+    /// Waits until no mailbox of a child is between two runs on different nodes, where it would be lost with this home
+    /// (RE-3).
     pub(crate) async fn mailboxes_arrived(&self) {
         self.travelling.closed().await;
     }
@@ -45,7 +57,6 @@ impl Placer {
     /// Returns when `from` has forwarded the mailbox, or the connection to it has failed (FW-4).
     async fn forward(&self, from: NodeId, order: Move) -> Result<(), CallError> {
         let service = self.peers.module(from).ok_or(CallError::Rejected(Why::NoRoute))?;
-        let _is_travelling = self.travelling.subscribe();
         let answered = async {
             let may_wait = from == self.peers.id
                 || self.peers.open_link(from, FORWARD_TIMEOUT_SHORT).await.is_some();

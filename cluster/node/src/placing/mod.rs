@@ -82,7 +82,7 @@ pub(crate) struct Placer {
     pub(crate) pending: Arc<WaitingDemand>,
     claims: Claims,
     recoveries: Recoveries,
-    /// It has a receiver for each mailbox that is being forwarded.
+    /// It has a receiver for each mailbox that is on its way to the next run.
     travelling: watch::Sender<()>,
     choice: Mutex<Choice>,
 }
@@ -136,7 +136,7 @@ impl Placer {
             let (actor, epoch) = (request.order.id, request.order.epoch);
             let mut pending_start = PendingStart::ordered(&self.routing, &request.order)?;
             if let Some(node) = request.order.adopted_from {
-                return self.adopt(node, &request, pending_start).await;
+                return self.adopt(node, &request, pending_start);
             }
             request.avoid.extend(self.routing.children.failed_at(actor));
             let node = match self.start_somewhere(&request, &mut pending_start).await {

@@ -100,7 +100,7 @@ impl Placer {
         request: &Request,
         pending_start: &mut PendingStart,
     ) -> Result<NodeId, SpawnError> {
-        self.bring_mailbox(request, node, reservation).await;
+        let _travelling = self.bring_mailbox(request, node, reservation).await;
         pending_start.asks(node);
         self.start_at(node, reservation, request).await.map(|()| node)
     }

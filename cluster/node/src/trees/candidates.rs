@@ -1,4 +1,4 @@
-//! Selects the nodes that store a tree: those that host the kinds of all its children, except for kinds
+//! Selects the nodes that store a tree: those that may start the kinds of all its children, and host them, except for kinds
 //! that their own declaration of the tree no longer has.
 
 use std::collections::BTreeSet;
@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use mobula_actors::id::NodeId;
 use mobula_decisions::council::{COUNCIL_MEMBERS_MIN, Council, Input};
 use mobula_decisions::machine::SharedSort;
+use mobula_net::Verb;
 
 use crate::members::member::{Member, Standing};
 use crate::routing::roots::{RootEntry, TreeKey};
@@ -101,6 +102,14 @@ impl Trees {
         entry.filter(|entry| entry.founded.id == id.started)
     }
 
+    /// Whether a member has the rights to vote and to start these kinds, as far as a connection can tell.
+    fn may_be_root(&self, node: NodeId, kinds: &BTreeSet<String>) -> bool {
+        self.peers.link_with_rights(node).is_none_or(|link| {
+            link.may(Verb::Start).is_ok()
+                && kinds.iter().all(|kind| link.may_start(kind, || [0; 5]).is_ok())
+        })
+    }
+
     fn other_hosts(
         &self,
         members: &[Member],
@@ -115,6 +124,7 @@ impl Trees {
         let hosts = members.iter().filter(|member| {
             member.node != self.peers.id
                 && member.is_available()
+                && self.may_be_root(member.node, kinds)
                 && kinds.iter().all(|kind| member.kinds.contains(kind) || has_dropped(member, kind))
         });
         let mut hosts: Vec<NodeId> = hosts.map(|member| member.node).collect();

@@ -1,20 +1,22 @@
 //! Takes a node that stops out of its councils, and passes its trees on. `docs/internals/succession.md` has the steps.
 //!
-//! Each step waits for a fact. If a node fails meanwhile, the leaving one stops after [`LEAVE_TIMEOUT`] at the latest,
-//! and the councils continue as after its death.
+//! Each step waits for a fact. If a node fails meanwhile, the leaving one stops at the end of its shutdown, or after
+//! [`LEAVE_TIMEOUT`] if that is later, and the councils continue as after its death.
 //!
 //! Invariants:
 //! - **LV-1** A member leaves only when its council no longer needs its vote.
 //! - **LV-2** A root steps down only when the council and the hosts of the children know that it has released the tree.
 //!   It leaves when its successor has adopted the children.
 
+use std::sync::Weak;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
 use mobula_actors::Reply;
 use mobula_actors::id::NodeId;
 use mobula_decisions::council::Council;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::routing::roots::{RootEntry, TreeKey};
 use crate::trees::Trees;
@@ -29,7 +31,9 @@ const STARTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Trees {
     /// Returns when the trees that this node stores can continue without it.
-    pub(crate) async fn leave_councils(&self) {
+    pub(crate) async fn leave_councils(&self, deadline: Option<Instant>) {
+        let earliest = Instant::now() + LEAVE_TIMEOUT;
+        let deadline = deadline.map_or(earliest, |deadline| deadline.max(earliest));
         let seats = self.councils.occupied();
         let left = async {
             join_all(seats.iter().map(|id| self.leave_council(id))).await;
@@ -38,7 +42,7 @@ impl Trees {
         tokio::select! {
             biased;
             () = self.peers.fenced() => {}
-            left = timeout(LEAVE_TIMEOUT, left) => if left.is_err() {
+            left = timeout_at(deadline, left) => if left.is_err() {
                 tracing::warn!(
                     target: "mobula::node",
                     "this node leaves before its trees have been passed on: check that the other nodes are reachable"
@@ -119,7 +123,8 @@ impl Trees {
         // A start that waits for room would never end, and it finds none if no member stays.
         let _no_starts = tokio::select! {
             biased;
-            paused = timeout(STARTS_TIMEOUT, root.starts.write()) => paused.ok(),
+            paused = root.starts.write() => Some(paused),
+            () = self.until_starts_can_be_repeated() => None,
             () = self.until_council(|| self.successor(id, &self.peers.members()).is_none()) => None,
         };
         if is_released {
@@ -139,6 +144,14 @@ impl Trees {
         let passed = module.call(|adopted| TreeMsg::Pass { id: id.clone(), adopted });
         if let Err(error) = passed.timeout(LEAVE_TIMEOUT).await {
             tracing::debug!(target: "mobula::node", tree = id.name, %error, "a successor has not taken a tree");
+        }
+    }
+
+    /// Gives the starts of a root some time, and all the time that they need if they hold forwarded messages (RE-3).
+    async fn until_starts_can_be_repeated(&self) {
+        sleep(STARTS_TIMEOUT).await;
+        if let Some(placer) = self.placer.get().and_then(Weak::upgrade) {
+            placer.mailboxes_arrived().await;
         }
     }
 
@@ -164,5 +177,6 @@ impl Trees {
 
     fn has_adopted(&self, id: &CouncilId) -> bool {
         self.councils.tree_root(id).is_some_and(|root| root.has_adopted())
+            && self.unconfirmed_adoptions.load(Ordering::SeqCst) == 0
     }
 }

@@ -29,6 +29,7 @@ pub(crate) mod stored_spec;
 mod updates;
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock, Weak};
 
 use mobula_actors::id::NodeId;
@@ -52,6 +53,8 @@ pub(crate) struct Trees {
     councils: Councils,
     claims: Claims,
     declarations: declarations::Declarations,
+    /// The adoptions that their hosts have not answered yet.
+    unconfirmed_adoptions: AtomicUsize,
     /// The trees that are giving way to older ones of the same name.
     ending: Mutex<BTreeSet<CouncilId>>,
     /// The names of the trees that have a [`stored_root`] here, each with whether it has a successor.
@@ -72,6 +75,7 @@ impl Trees {
             councils: Councils::default(),
             claims: Claims::default(),
             declarations: declarations::Declarations::default(),
+            unconfirmed_adoptions: AtomicUsize::new(0),
             ending: Mutex::default(),
             stored: Mutex::default(),
             started: Arc::default(),

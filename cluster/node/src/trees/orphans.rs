@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -312,12 +313,35 @@ impl Trees {
         let founder = (!is_shared).then_some(self.peers.id.key);
         Some(TreePosition { tree: TreeId { founder, name: tree }, child, made_by })
     }
+
+    /// Has a host make this node the home of a run. If the run has ended in the meantime, that is reported like any
+    /// other end.
+    async fn confirm_adoption(self: Arc<Self>, node: NodeId, actor: ActorId, epoch: Epoch) {
+        let adopted = match self.peers.module(node).filter(|_| node != self.peers.id) {
+            Some(service) => {
+                let asked = service.call(|adopted| TreeMsg::Adopt { actor, epoch, adopted });
+                asked.timeout(self.timeout_for_host(node)).await.unwrap_or(false)
+            }
+            None => self.adopt_here(self.peers.id, actor, epoch),
+        };
+        if !adopted {
+            // If the run is still active after all, it no longer belongs to this tree.
+            let exit = Exit::Fenced(epoch.next());
+            self.peers.tell(node, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: true });
+            // For its supervisor, the run ended together with its home.
+            let lost = self.routing.successors.maker(actor).unwrap_or(node);
+            self.routing.child_ended(actor, epoch, Exit::NodeDead(lost));
+        }
+        if self.unconfirmed_adoptions.fetch_sub(1, Ordering::SeqCst) == 1 {
+            self.councils.changed.notify_waiters();
+        }
+    }
 }
 
 impl Placer {
-    /// Takes over a run that continues without its supervisor. If the run has ended in the
-    /// meantime, that is reported like any other end.
-    pub(crate) async fn adopt(
+    /// Takes over a run that continues without its supervisor. This does not wait for its host, so that the adoption of
+    /// a whole tree takes one round trip.
+    pub(crate) fn adopt(
         &self,
         node: NodeId,
         request: &Request,
@@ -325,26 +349,15 @@ impl Placer {
     ) -> Result<Started, SpawnError> {
         let (actor, epoch) = (request.order.id, request.order.epoch);
         pending_start.asks(node);
-        let trees = &self.trees;
-        let adopted = match trees.peers.module(node).filter(|_| node != trees.peers.id) {
-            Some(service) => {
-                let asked = service.call(|adopted| TreeMsg::Adopt { actor, epoch, adopted });
-                asked.timeout(trees.timeout_for_host(node)).await.unwrap_or(false)
-            }
-            None => trees.adopt_here(trees.peers.id, actor, epoch),
-        };
         self.settled(actor, epoch, node)?;
         pending_start.finished();
-        if !adopted {
-            // If the run is still active after all, it no longer belongs to this tree.
-            let exit = Exit::Fenced(epoch.next());
-            trees.peers.tell(node, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: true });
-            // For its supervisor, the run ended together with its home.
-            let lost = trees.routing.successors.maker(actor).unwrap_or(node);
-            trees.routing.child_ended(actor, epoch, Exit::NodeDead(lost));
-        }
-        trees.peers.changed.notify_waiters();
-        let carrier: Arc<dyn Carrier> = trees.routing.clone();
+        self.trees.unconfirmed_adoptions.fetch_add(1, Ordering::SeqCst);
+        self.peers
+            .system
+            .runtime()
+            .spawn_boxed(self.trees.clone().confirm_adoption(node, actor, epoch));
+        self.peers.changed.notify_waiters();
+        let carrier: Arc<dyn Carrier> = self.routing.clone();
         Ok(self.started(&carrier, request, node))
     }
 }
