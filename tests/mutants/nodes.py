@@ -15,6 +15,7 @@ TESTS: list[str] = [
     "--test=serve",
     "--",
     "planned_changes::",
+    "all_old_nodes_stop",
     "all_nodes_agree",
     "the_death_of_a_controller",
 ]
@@ -26,10 +27,10 @@ SECONDS_MAX: int = 600
 # Each bug: its name, the file, the original text, and the text that replaces it.
 MUTANTS: list[tuple[str, str, str, str]] = [
     (
-        "slow_election_not_awaited",
-        NODE + "routing/successors.rs",
-        "|| self.is_handed_over(actor)",
-        "|| (self.is_handed_over(actor) && false)",
+        "arriving_actor_not_awaited",
+        NODE + "hosting/drain.rs",
+        "(reservations > 0 ||",
+        "((reservations > 0 && false) ||",
     ),
     (
         "slow_sender_not_awaited",
