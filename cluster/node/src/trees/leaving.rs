@@ -118,7 +118,7 @@ impl Trees {
     /// LV-2.
     async fn pass_on(&self, id: &CouncilId, root: &TreeRoot) {
         self.look_for_members();
-        self.change_council(id, |council, now, out| council.withdraw(now, self.peers.id, out));
+        self.change_council(id, Council::hand_over);
         let is_released = self.councils.flush(id).await && self.release(id);
         // A start that waits for room would never end, and it finds none if no member stays.
         let _no_starts = tokio::select! {
