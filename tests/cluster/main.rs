@@ -8,6 +8,7 @@ mod cases;
 #[cfg(feature = "keyed")]
 mod changes;
 mod code;
+mod council_rights;
 #[cfg(feature = "process")]
 mod crashes;
 mod deaths;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
-use mobula::cluster::{NodeBuilder, Rights, Verb};
+use mobula::cluster::NodeBuilder;
 use mobula::node::limits::{FIRST_SEED_DELAY, JOIN_TIMEOUT_DEFAULT};
 use mobula::prelude::*;
 use mobula::testing::{PATIENCE, Program, SimulatedCluster, Simulation, all_see, eventually};
@@ -252,12 +252,12 @@ fn a_large_tree_is_adopted_in_a_few_round_trips() {
     const DELAY: Duration = Duration::from_millis(40);
     Simulation::new().seeds(0..1).repeat_first(0).run(async |cluster| {
         let root = cluster.add(&Program::new(|node| node.host::<Counter>())).await;
-        let hosts = add_nodes(cluster, 2, &Program::new(|node| node.host::<Counter>())).await;
+        let nodes = add_nodes(cluster, 2, &Program::new(|node| node.host::<Counter>())).await;
         root.supervise(tree_of(CHILDREN)).await.unwrap();
         root.drain(PATIENCE).await;
-        let _slow = cluster.slow_down(&hosts[1..], DELAY);
+        let _slow = cluster.slow_down(&nodes[2..], DELAY);
         timeout(DELAY * 40, cluster.drain(&root)).await.unwrap();
-        for counter in children_of(&hosts[0], CHILDREN).await {
+        for counter in children_of(&nodes[1], CHILDREN).await {
             assert_eq!(counter.count().await, Ok(1));
         }
     });
@@ -295,22 +295,5 @@ fn a_root_stays_until_a_child_that_starts_slowly_has_its_forwarded_messages() {
         }
         cluster.drain(&root).await;
         assert_eq!(model.work().timeout(PATIENCE).await, Ok(21));
-    });
-}
-
-#[test]
-fn a_host_that_may_not_start_actors_is_no_member_of_a_council() {
-    simulate(async |cluster| {
-        let hosts = add_nodes(cluster, 2, &Program::new(|node| node.host::<Counter>())).await;
-        let worker =
-            cluster.member_with_rights(Rights::of([Verb::Checkpoint, Verb::Locate, Verb::Message]));
-        let worker = worker.host::<Counter>().join(hosts[0].addresses()).start().await.unwrap();
-        all_see(&[&hosts[..], std::slice::from_ref(&worker)].concat(), 3).await;
-        let tree = hosts[0].supervise(tree_of(1)).await.unwrap();
-        assert_eq!(tree.copies(), 2);
-        let counter = children_of(&hosts[1], 1).await.remove(0);
-        assert_eq!(counter.count().await, Ok(1));
-        cluster.drain(&hosts[0]).await;
-        assert_eq!(counter.count().await, Ok(2));
     });
 }

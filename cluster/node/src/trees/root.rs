@@ -10,19 +10,19 @@
 //! - **RE-4** Too many restarts do not end a program's tree, and with it the council: the root only pauses.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::{ExponentialBackoff, Restart, SpawnBoxed};
+use mobula_actors::{ExponentialBackoff, Restart, SpawnBoxed, SpawnError};
 use mobula_supervision::{
     PreviousChild, Replication, SuperviseError, SupervisorSpec, Tree, resume, supervise,
 };
 use parking_lot::Mutex;
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, SetOnce};
 
 use crate::hosting::position::TreeId;
 use crate::members::peers::origin_of;
@@ -70,8 +70,8 @@ pub(crate) struct TreeRoot {
     /// The epoch with which the supervisor is fenced if the root steps down.
     next_epoch: Epoch,
     tree: OnceLock<Tree>,
-    /// Whether another node continues the tree. If so, events at this root do not end any children.
-    has_stepped_down: AtomicBool,
+    /// Set when the tree is left to another node. From then on, events at this root do not end any children.
+    stepped_down: SetOnce<()>,
 }
 
 impl TreeRoot {
@@ -88,7 +88,7 @@ impl TreeRoot {
             unadopted: AtomicUsize::new(usize::MAX),
             next_epoch: Epoch::before_term(term + 1).next(),
             tree: OnceLock::new(),
-            has_stepped_down: AtomicBool::new(false),
+            stepped_down: SetOnce::new(),
         })
     }
 
@@ -112,7 +112,7 @@ impl TreeRoot {
     }
 
     pub(super) fn has_stepped_down(&self) -> bool {
-        self.has_stepped_down.load(Ordering::SeqCst)
+        self.stepped_down.initialized()
     }
 
     /// Ends the root and its remaining children.
@@ -124,7 +124,8 @@ impl TreeRoot {
 
     /// Ends the root without its children (RE-2).
     pub(super) fn step_down(&self) {
-        self.has_stepped_down.store(true, Ordering::SeqCst);
+        // It may have stepped down before.
+        let _ = self.stepped_down.set(());
         self.fence(self.next_epoch);
     }
 
@@ -347,7 +348,12 @@ impl Placer {
         let running = former.iter().filter(|child| child.run.is_some()).count();
         root.unadopted.store(running, Ordering::SeqCst);
         trees.councils.changed.notify_waiters();
-        let tree = resume(&trees.peers.system, Arc::new(spawner), spec, former).await;
+        let tree = tokio::select! {
+            biased;
+            tree = resume(&trees.peers.system, Arc::new(spawner), spec, former) => tree,
+            // A child may be waiting for room, which would keep this node from stopping.
+            _ = root.stepped_down.wait() => Err(SuperviseError::Spawn(SpawnError::Stopping)),
+        };
         // The spec may no longer have all of them.
         trees.count_adopted(root, running);
         let tree = tree?;
@@ -380,7 +386,15 @@ impl Placer {
                     self.trees.started.add(tree, &self.trees.peers.engine);
                     break;
                 }
-                Err(_) if !self.trees.councils.rules(&id) => break,
+                Err(_)
+                    if self
+                        .trees
+                        .councils
+                        .tree_root(&id)
+                        .is_some_and(|it| it.has_stepped_down()) =>
+                {
+                    break;
+                }
                 Err(why) => {
                     tracing::warn!(
                         target: "mobula::node", tree = id.name, why,
