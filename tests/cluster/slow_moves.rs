@@ -124,8 +124,8 @@ fn a_call_waits_for_a_slow_election_after_the_root_has_died() {
             caller.cluster_tree("slow").child("child").await.unwrap().unwrap();
         child.call(|reply| Msg::NoteStored(1, reply)).timeout(PATIENCE).await.unwrap();
         eventually(async || tree.copies() == 3).await;
-        // The root announces once a second whether it can be replaced.
-        sleep(Duration::from_secs(2)).await;
+        // This answer follows the announcement that the root can be replaced.
+        caller.cluster_tree("slow").status().await.unwrap();
 
         cluster.pause(&voter);
         cluster.kill(&root);

@@ -257,13 +257,7 @@ impl Hosting {
 
     /// Waits until the last state of an actor has reached its home or has been given up (DR-2).
     pub(crate) async fn state_is_held(&self, actor: ActorId) {
-        loop {
-            let changed = self.peers.changed.notified();
-            if !self.running().get(&actor).is_some_and(|hosted| hosted.sending) {
-                return;
-            }
-            changed.await;
-        }
+        self.peers.until(|| !self.running().get(&actor).is_some_and(|hosted| hosted.sending)).await;
     }
 
     /// Ends the actors that this node hosts, because it is leaving. Their homes see that the node
@@ -287,13 +281,7 @@ impl Hosting {
     }
 
     async fn all_ended(&self) {
-        loop {
-            let changed = self.peers.changed.notified();
-            let is_running = |(actor, run): (&ActorId, &_)| self.is_running(*actor, run);
-            if !self.running().iter().any(is_running) {
-                return;
-            }
-            changed.await;
-        }
+        let is_running = |(actor, run): (&ActorId, &_)| self.is_running(*actor, run);
+        self.peers.until(|| !self.running().iter().any(is_running)).await;
     }
 }

@@ -165,10 +165,10 @@ impl Membership {
         self.has_joined.load(Ordering::SeqCst)
     }
 
-    /// Whether this node was told to join others, and has not met any node yet.
+    /// Whether this node was told to join others, and has no living one among its members.
     pub(crate) fn awaits_seeds(&self) -> bool {
         let driven = self.driven();
-        !driven.seeds.is_empty() && driven.gossip.members().next().is_none()
+        !driven.seeds.is_empty() && driven.gossip.members().all(|member| member.state.is_gone())
     }
 
     /// Returns a living member that is one of the seeds.

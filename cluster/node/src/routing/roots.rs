@@ -28,6 +28,8 @@ use crate::routing::protocol::RoutingMsg;
 pub const ORPHAN_GRACE: Duration = Duration::from_secs(30);
 /// The number of trees in the table.
 const TREES_MAX: usize = 65_536;
+/// The number of origins that are kept of the entry of another node.
+const ORIGINS_MAX: usize = 1_024;
 /// The number of entries in one announcement.
 const ENTRIES_PER_MESSAGE: usize = 256;
 
@@ -163,7 +165,10 @@ impl Routing {
     }
 
     pub(super) fn record_roots(&self, root: NodeId, announcement: Announcement) {
-        for (tree, entry) in announcement {
+        for (tree, mut entry) in announcement {
+            if let Some(entry) = &mut entry {
+                entry.origins = entry.origins.iter().copied().take(ORIGINS_MAX).collect();
+            }
             self.set_root(tree, root, entry);
         }
         self.roots.announced.notify_one();

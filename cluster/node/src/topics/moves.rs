@@ -76,7 +76,7 @@ impl Relay {
     }
 
     /// Gives up those of the subscriptions whose actors are no longer here.
-    pub(super) async fn hand_over(
+    pub(super) async fn give_up_subscriptions(
         self: Arc<Self>,
         mut actors: Vec<ActorId>,
         theirs: Positions,

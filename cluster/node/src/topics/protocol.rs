@@ -98,7 +98,9 @@ impl Topics {
             TopicMsg::HandOver { topic, actors, positions, parts } => match self.find(&topic) {
                 // It needs the table of subscribers (TP-4).
                 Some(relay) => {
-                    self.engine.runtime().spawn_boxed(relay.hand_over(actors, positions, parts));
+                    self.engine
+                        .runtime()
+                        .spawn_boxed(relay.give_up_subscriptions(actors, positions, parts));
                 }
                 None => parts.finish(),
             },

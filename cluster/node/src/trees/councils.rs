@@ -375,11 +375,16 @@ impl Trees {
                 let version = seat.council.stamp().version + 1;
                 seat.wait_for(key, version, told);
             }
+            let successors = seat.council.successors();
             change(&mut seat.council, now, &mut out);
             for node in seat.council.concerns() {
                 if self.peers.membership.is_gone(node) {
                     seat.council.handle(now, Input::Gone(node), &mut out);
                 }
+            }
+            if seat.council.rules() && seat.council.successors() != successors {
+                // The table of roots says whether the tree can be continued.
+                self.councils.candidates.notify_one();
             }
             for output in &out {
                 if let Output::Held(newest) = output {
