@@ -360,7 +360,6 @@ fn public_limits() -> Vec<String> {
     for (room, file) in [
         ("actors", "actors/src/lib.rs"),
         ("supervision", "supervision/src/lib.rs"),
-        ("node", "cluster/node/src/lib.rs"),
         ("process", "cluster/resources/src/process/mod.rs"),
         ("tables", "support/tables/src/lib.rs"),
     ] {
@@ -369,6 +368,8 @@ fn public_limits() -> Vec<String> {
         let module = module.split("\n}").next().unwrap();
         names.extend(constants(module).map(|name| format!("{room}::{name}")));
     }
+    names
+        .extend(constants(&read("cluster/node/src/limits.rs")).map(|name| format!("node::{name}")));
     names.extend(fields("cluster/net/src/limits.rs").map(|name| format!("net::{name}")));
     // An address is no limit.
     let config = fields("cluster/decisions/src/gossip/config.rs").filter(|name| name != "address");

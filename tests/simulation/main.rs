@@ -4,6 +4,7 @@ mod directories;
 mod guarantees;
 mod network;
 mod planned_changes;
+mod roles;
 mod runs;
 mod succession;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Source, crate_paths};
 
 /// The modules of `cluster/node/src`, each built on those before it.
-const ORDER: [&str; 28] = [
+const ORDER: [&str; 29] = [
     "error",
     "programs",
     "access",
@@ -34,6 +34,7 @@ const ORDER: [&str; 28] = [
     "lib",
     "stopping",
     "keys",
+    "roles",
 ];
 
 /// What names a later module all the same, and why.

@@ -49,7 +49,7 @@ async fn a_code_protocol_passes_only_between_members_with_the_right() {
             $(try_protocol::<$number>(&nodes).await;)*
         };
     }
-    try_protocols!(0 1 2 3 4 5 6 7 8 9 10);
+    try_protocols!(0 1 2 3 4 5 6 7 8 9 10 11 12 13);
 }
 
 async fn try_protocol<const NUMBER: usize>([full, permitted, limited]: &[Node; 3]) {

@@ -10,11 +10,17 @@ use std::path::{Path, PathBuf};
 use mobula::extension::{Guard, REQUESTS};
 
 /// The protocols that need the right `code`, and what their messages or answers reach.
-pub const PROTOCOLS: [&str; 11] = [
+pub const PROTOCOLS: [&str; 14] = [
     // The states and the files of Python actors.
     "mobula.code.actors/1",
+    // The version of a declared service, which decides whether its code is started again.
+    "mobula.code.declarations/1",
+    // The files of a detached Python actor.
+    "mobula.code.files/1",
     // The start of a detached Python actor.
     "mobula.code.founder/1",
+    // The program of a job.
+    "mobula.code.jobs/1",
     // The call of a keyed Python actor, with its class, and its result.
     "mobula.code.key/1",
     // The start of a detached reservation.
@@ -36,13 +42,14 @@ pub const PROTOCOLS: [&str; 11] = [
 ];
 
 /// The kinds whose start needs the right `code`, and what they run.
-pub const KINDS: [&str; 10] = [
+pub const KINDS: [&str; 11] = [
     // Python tasks.
     "code",
     // Python actors.
     "mobula.code.actor",
     // Any program, in `mobula submit`.
     "mobula.code.job",
+    "mobula.code.job-attempt",
     "mobula.code.job-run",
     // Keyed Python actors. The protocol that copies their states has the same name.
     "mobula.code.keyed",

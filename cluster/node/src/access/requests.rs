@@ -164,6 +164,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
 
     // Tasks, and actors in Python.
     ("mobula.code.actors/1", CODE),
+    ("mobula.code.files/1", CODE),
     ("mobula.code.founder/1", CODE),
     ("mobula.code.key/1", CODE),
     ("mobula.code.reserver/1", CODE),
@@ -219,6 +220,8 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
 
     // Operating.
     ("mobula.autoscaler/1", &[]),
+    ("mobula.code.declarations/1", CODE),
+    ("mobula.code.jobs/1", CODE),
     ("mobula.dashboard/1", &[]),
     ("mobula.declared/1", &[(&["*"], Right(Members), Ordinary)]),
     ("mobula.job-step/1", &[]),

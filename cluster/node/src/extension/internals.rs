@@ -46,6 +46,13 @@ pub fn code_right(node: &Node, member: NodeId) -> Option<bool> {
     node.cluster()?.peers.code_right(member)
 }
 
+/// Returns whether a member is connected and runs release 0.4.0.
+#[doc(hidden)]
+#[must_use]
+pub fn is_of_previous_release(node: &Node, member: NodeId) -> bool {
+    node.cluster().is_some_and(|cluster| cluster.peers.is_of_previous_release(member))
+}
+
 /// Returns whether a member is known to lack a right. Without a connection, that is not known.
 #[must_use]
 pub fn lacks_right(node: &Node, member: NodeId, right: Verb) -> bool {

@@ -4,7 +4,8 @@
 //! notifies the other modules when one begins or ends. [`records`] describes what a node offers, [`samples`] keeps
 //! records from other sections, and [`candidates`] prepares both for placement. [`quorum`] checks whether a majority
 //! answers, [`boot`] numbers the incarnations of this node, [`seeds`] finds the nodes to join, [`joining`] decides
-//! when they have been found, and [`revocations`] distributes the list of revoked keys. [`changes`] reports to programs.
+//! when they have been found, and [`revocations`] distributes the list of revoked keys. [`watch`] reports
+//! changes of the members to other modules, and [`changes`] to programs.
 
 pub(crate) mod boot;
 pub(crate) mod candidates;
@@ -25,3 +26,4 @@ pub(crate) mod revocations;
 pub(crate) mod samples;
 pub(crate) mod seeds;
 mod timers;
+pub(crate) mod watch;

@@ -26,6 +26,7 @@ use crate::members::member::Member;
 use crate::members::membership::Membership;
 use crate::members::peer_events::PeerEvents;
 use crate::members::quorum::Quorum;
+use crate::members::watch::SharedWatch;
 use mobula_decisions::machine::Rng;
 use mobula_net::{Link, Net, NetError, Verb};
 
@@ -89,6 +90,7 @@ pub(crate) struct Peers {
     pub(crate) changed: Notify,
     /// Notified about once a second, for periodic checks.
     pub(crate) each_second: Notify,
+    pub(super) member_watch: OnceLock<SharedWatch>,
     net: RwLock<Option<Net>>,
     links: RwLock<Table<NodeId, Link>>,
     /// Retired links and since when. They hold the rights for messages that are not handled yet.
@@ -127,6 +129,7 @@ impl Peers {
             limiter: RequestLimiter::default(),
             changed: Notify::new(),
             each_second: Notify::new(),
+            member_watch: OnceLock::new(),
             net: RwLock::default(),
             links: RwLock::default(),
             changes,
