@@ -10,16 +10,15 @@ use mobula_node::{Member, Node, Standing};
 use super::connect::CONNECT_TIMEOUT;
 use crate::error::{Context, OperateError, Result};
 use crate::jobs::protocol::{JobMsg, JobSpec, Position, Progress, TRANSFER_TIMEOUT};
-use crate::jobs::{Jobs, Submission};
+use crate::jobs::{Jobs, Submission, replicas_among};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const REPLICAS: usize = 3;
 /// Long enough for an overloaded member to say what it hosts.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct JobClient<'a> {
     node: &'a Node,
-    /// The replica that answered last.
+    /// The node that answered last.
     preferred: Option<NodeId>,
 }
 
@@ -29,38 +28,30 @@ impl<'a> JobClient<'a> {
         if !learn_members(node, JOIN_TIMEOUT).await {
             return Err(OperateError::new("cannot reach the cluster: check that it is running"));
         }
-        if hosts(&node.members()).is_empty() {
+        if hosts(node).is_empty() {
             let remedy = "start them with `mobula node`, or build them with `.accept_jobs()`";
             return Err(OperateError::new(format!("no node accepts jobs: {remedy}")));
         }
         Ok(Self { node, preferred: None })
     }
 
-    /// Chooses the oldest nodes, which are the least likely to be scaled away.
-    pub(super) fn choose_replicas(&self) -> Result<Vec<NodeId>> {
-        let mut members = self.node.members();
-        members.retain(Member::is_available);
-        let replicas: Vec<_> = hosts(&members).into_iter().take(REPLICAS).collect();
-        if replicas.is_empty() {
-            return Err(OperateError::new(
-                "all nodes that accept jobs are draining or silent: try again",
-            ));
-        }
-        Ok(replicas)
-    }
-
-    /// Stores a job on its replicas, and returns its id.
-    pub(super) async fn submit(&mut self, spec: JobSpec) -> Result<String> {
-        let id = spec.token.job_id();
-        // The first replica starts the job, so it must be the last to learn of it.
-        for replica in spec.replicas.iter().rev() {
-            let submission = Submission::spec(spec.clone()).on(*replica);
+    /// Stores a job on the oldest node, which is the least likely to be scaled away, and returns its id.
+    pub(super) async fn submit(&mut self, mut spec: JobSpec) -> Result<String> {
+        let (id, mut hosts) = (spec.token.job_id(), hosts(self.node));
+        hosts.retain(Member::is_available);
+        let oldest = hosts.first().map(|host| host.node).ok_or_else(|| {
+            OperateError::new("all nodes that accept jobs are draining or silent: try again")
+        })?;
+        spec.replicas = replicas_among(&hosts);
+        // The oldest node starts the job, so it must be the last to learn of it.
+        for host in spec.replicas.iter().skip(1).rev().chain([&oldest]) {
+            let submission = Submission::spec(spec.clone()).on(*host);
             let submission =
                 submission.placement_timeout(CONNECT_TIMEOUT).start_timeout(TRANSFER_TIMEOUT);
             match self.node.spawn(submission).await {
                 Ok(submission) => submission.stop(),
                 Err(error) => {
-                    // This fails if no replica has the job yet.
+                    // This fails if no node has the job yet.
                     let _ = self.cancel(&id).await;
                     return Err(error).context("cannot submit the job");
                 }
@@ -84,10 +75,14 @@ impl<'a> JobClient<'a> {
         &mut self,
         request: impl Fn(Reply<Option<T>>) -> JobMsg,
     ) -> Result<T, String> {
-        let began = Instant::now();
+        let (began, mut was_missing) = (Instant::now(), false);
         loop {
             match self.ask_once(&request).await {
                 Ok(Some(answer)) => return Ok(answer),
+                // The job may have moved to a node that had just been asked, or was not known yet.
+                Ok(None) if !std::mem::replace(&mut was_missing, true) => {
+                    learn_members(self.node, CONNECT_TIMEOUT).await;
+                }
                 Ok(None) => {
                     return Err("no node has it; `mobula top --services` lists the jobs".into());
                 }
@@ -101,9 +96,9 @@ impl<'a> JobClient<'a> {
         &mut self,
         request: impl Fn(Reply<Option<T>>) -> JobMsg,
     ) -> Result<Option<T>, CallError> {
-        let (mut candidates, mut result) = (hosts(&self.node.members()), Ok(None));
-        candidates.sort_by_key(|host| Some(*host) != self.preferred);
-        for host in candidates {
+        let (mut candidates, mut result) = (hosts(self.node), Ok(None));
+        candidates.sort_by_key(|host| Some(host.node) != self.preferred);
+        for host in candidates.into_iter().map(|host| host.node) {
             let Some(jobs) = self.node.extension_on::<Jobs>(host) else { break };
             self.preferred = Some(host);
             match jobs.call(&request).await {
@@ -117,12 +112,12 @@ impl<'a> JobClient<'a> {
 }
 
 /// Returns the nodes that accept jobs, the oldest first.
-fn hosts(members: &[Member]) -> Vec<NodeId> {
-    let accepts = |member: &&Member| {
+fn hosts(node: &Node) -> Vec<Member> {
+    let mut hosts = node.members();
+    hosts.retain(|member| {
         member.standing != Standing::Gone
             && member.kinds.iter().any(|kind| kind == Submission::NAME)
-    };
-    let mut hosts: Vec<_> = members.iter().filter(accepts).map(|member| member.node).collect();
-    hosts.sort_by_key(|host| host.boot);
+    });
+    hosts.sort_by_key(|host| host.node.boot);
     hosts
 }

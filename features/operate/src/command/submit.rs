@@ -7,7 +7,6 @@ use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
 use mobula_actors::demand::Demand;
-use mobula_actors::id::NodeId;
 use mobula_command::{ConnectArgs, Needs, name_and_value};
 use mobula_decisions::placement::Capacity;
 use mobula_environments::{Environment, PackOptions, Python, Recipe};
@@ -101,7 +100,7 @@ async fn execute(node: &Node, args: &SubmitArgs) -> Result<u8> {
     }
     let id = match args.attach.as_ref().or(args.cancel.as_ref()) {
         Some(id) => id.clone(),
-        None => client.submit(spec(node, args, client.choose_replicas()?).await?).await?,
+        None => client.submit(spec(node, args).await?).await?,
     };
     if args.detach {
         return render::write(format!("{id}\n")).map(|_| 0);
@@ -119,7 +118,7 @@ async fn execute(node: &Node, args: &SubmitArgs) -> Result<u8> {
     }
 }
 
-async fn spec(node: &Node, args: &SubmitArgs, replicas: Vec<NodeId>) -> Result<JobSpec> {
+async fn spec(node: &Node, args: &SubmitArgs) -> Result<JobSpec> {
     let (mut command, mut files) = (args.command.clone(), Vec::new());
     if let Some(program) =
         command.first_mut().filter(|path| path.contains('/') && !path.starts_with('/'))
@@ -143,7 +142,7 @@ async fn spec(node: &Node, args: &SubmitArgs, replicas: Vec<NodeId>) -> Result<J
     Ok(JobSpec {
         token: Token(blake3::hash(Identity::generate().secret().as_bytes()).into()),
         submitted_us: now_us(),
-        replicas,
+        replicas: Vec::new(),
         command,
         files,
         demand,

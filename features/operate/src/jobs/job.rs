@@ -1,24 +1,29 @@
-//! The state and the output of a job on one replica. It has no clock or network of its own.
+//! The record of a job, and how it changes.
 
-use std::collections::VecDeque;
+use std::sync::Arc;
 
-use super::protocol::{Attempt, Chunk, Outcome, Position, Progress, Stream, Update};
+use mobula_actors::demand::{Demand, Mark};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
-const OUTPUT_BYTES_MAX: usize = 16 << 20;
-/// How much of the end of the output the dashboard shows.
-const TAIL_BYTES: usize = 8 << 10;
-const CHUNKS_PER_READ: usize = 32;
+use super::output::JobOutput;
+use super::protocol::{Attempt, Chunk, JobSpec, Outcome, Position, Progress, Stream, Update};
+use crate::report::now_us;
 
-#[derive(Default)]
-pub(super) struct Job {
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Job {
+    /// It has no files once the job has finished.
+    pub(super) spec: JobSpec,
     pub(super) state: State,
-    retries: u32,
-    chunks: VecDeque<Chunk>,
-    pub(super) output_bytes: usize,
-    last_discarded: Position,
+    pub(super) has_run: bool,
+    pub(super) finished_us: Option<u64>,
+    /// How far the output goes. A standby fetches what it lacks of that.
+    pub(super) output_end: Position,
+    #[serde(skip)]
+    pub(super) output: Arc<Mutex<JobOutput>>,
 }
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum State {
     /// The attempt with this number has no runner yet.
     Waiting(u32),
@@ -26,15 +31,24 @@ pub(super) enum State {
     Finished(Outcome),
 }
 
-impl Default for State {
-    fn default() -> Self {
-        Self::Waiting(0)
-    }
-}
-
 impl Job {
-    pub(super) fn new(retries: u32) -> Self {
-        Self { retries, ..Self::default() }
+    pub(super) fn new(spec: JobSpec) -> Self {
+        let (output_end, output) = Default::default();
+        Self {
+            spec,
+            state: State::Waiting(0),
+            has_run: false,
+            finished_us: None,
+            output_end,
+            output,
+        }
+    }
+
+    /// Returns the demand of the next attempt. A job that has run waits for a node like its last one, where a new job is
+    /// refused at once.
+    pub(super) fn demand(&self) -> Demand {
+        let demand = self.spec.demand.clone();
+        if self.has_run { demand.marked(Mark::Lenient) } else { demand }
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -45,7 +59,7 @@ impl Job {
     pub(super) fn apply(&mut self, update: Update) -> bool {
         match update {
             Update::Running(attempt) if self.admits(attempt) => {
-                self.state = State::Running(attempt)
+                (self.state, self.has_run) = (State::Running(attempt), true)
             }
             Update::Output(attempt, chunk) if self.state == State::Running(attempt) => {
                 self.push(chunk)
@@ -53,18 +67,15 @@ impl Job {
             Update::Exited(attempt, outcome) if self.state == State::Running(attempt) => {
                 self.end_attempt(attempt.number, outcome);
             }
-            Update::Finished(outcome) if !self.is_finished() => {
-                self.state = State::Finished(outcome)
-            }
+            Update::Finished(outcome) if !self.is_finished() => self.finish(outcome),
             _ => return false,
         }
         true
     }
 
     pub(super) fn end_attempt(&mut self, number: u32, outcome: Outcome) {
-        if outcome == Ok(0) || number >= self.retries {
-            self.state = State::Finished(outcome);
-            return;
+        if outcome == Ok(0) || number >= self.spec.retries {
+            return self.finish(outcome);
         }
         let bytes = format!("mobula: {}; retrying\n", describe(&outcome)).into();
         self.push(Chunk { position: (number, u64::MAX), stream: Stream::Stderr, bytes });
@@ -72,24 +83,14 @@ impl Job {
     }
 
     pub(super) fn read(&self, after: Position) -> Progress {
-        let first = self.chunks.partition_point(|chunk| chunk.position <= after);
-        let chunks = self.chunks.range(first..).take(CHUNKS_PER_READ).cloned().collect();
         let outcome = match &self.state {
             State::Finished(outcome) => Some(outcome.clone()),
             _ => None,
         };
-        Progress { has_gap: self.last_discarded > after, chunks, outcome }
+        Progress { outcome, ..self.output.lock().read(after) }
     }
 
-    /// Returns the end of the output.
-    pub(super) fn tail(&self) -> String {
-        let backwards = self.chunks.iter().rev().flat_map(|chunk| chunk.bytes.iter().rev());
-        let mut bytes: Vec<u8> = backwards.copied().take(TAIL_BYTES).collect();
-        bytes.reverse();
-        String::from_utf8_lossy(&bytes).into_owned()
-    }
-
-    /// An attempt has only one runner. A later attempt shows that this replica is behind.
+    /// An attempt has only one runner. A later attempt shows that this copy is behind.
     fn admits(&self, attempt: Attempt) -> bool {
         match self.state {
             State::Waiting(number) => attempt.number >= number,
@@ -98,18 +99,16 @@ impl Job {
         }
     }
 
+    fn finish(&mut self, outcome: Outcome) {
+        tracing::info!(job = self.spec.token.job_id(), "{}", describe(&outcome));
+        (self.state, self.finished_us) = (State::Finished(outcome), Some(now_us()));
+        self.spec.files.clear();
+    }
+
     fn push(&mut self, chunk: Chunk) {
-        if self.chunks.back().is_some_and(|last| last.position >= chunk.position) {
-            return;
-        }
-        let size = |chunk: &Chunk| size_of::<Chunk>() + chunk.bytes.len();
-        self.output_bytes += size(&chunk);
-        self.chunks.push_back(chunk);
-        while let Some(oldest) = self.chunks.pop_front_if(|_| self.output_bytes > OUTPUT_BYTES_MAX)
-        {
-            self.output_bytes -= size(&oldest);
-            self.last_discarded = oldest.position;
-        }
+        let mut output = self.output.lock();
+        output.push(chunk);
+        self.output_end = output.end();
     }
 }
 
@@ -121,11 +120,18 @@ pub(super) fn describe(outcome: &Outcome) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use mobula_actors::id::{ActorId, NodeId};
     use mobula_net::Identity;
 
     use super::*;
+    use crate::jobs::protocol::Token;
+
+    pub(in crate::jobs) fn job_with_one_retry(token: Token) -> Job {
+        let (replicas, command, files) = Default::default();
+        let demand = Demand::default();
+        Job::new(JobSpec { token, submitted_us: 0, replicas, command, files, demand, retries: 1 })
+    }
 
     fn attempt(number: u32) -> Attempt {
         let node = NodeId { key: Identity::generate().peer_key(), boot: 1 };
@@ -134,21 +140,10 @@ mod tests {
 
     #[test]
     fn an_attempt_has_one_runner() {
-        let (mut job, first, rival) = (Job::new(1), attempt(0), attempt(0));
+        let (mut job, first, rival) = (job_with_one_retry(Token([1; 32])), attempt(0), attempt(0));
         assert!(job.apply(Update::Running(first)));
         assert!(!job.apply(Update::Running(rival)) && !job.apply(Update::Exited(rival, Ok(0))));
         assert!(job.apply(Update::Exited(first, Ok(1))));
         assert!(!job.apply(Update::Running(first)) && job.apply(Update::Running(attempt(1))));
-    }
-
-    #[test]
-    fn output_is_stored_once_and_up_to_its_limit() {
-        let mut job = Job::new(0);
-        for number in [1, 2, 2, 3, 3] {
-            let bytes = vec![0; OUTPUT_BYTES_MAX / 3];
-            job.push(Chunk { position: (0, number), stream: Stream::Stdout, bytes });
-        }
-        assert!(job.read((0, 0)).has_gap && !job.read((0, 1)).has_gap);
-        assert_eq!(job.read((0, 2)).chunks.len(), 1);
     }
 }

@@ -1,35 +1,41 @@
 //! The programs of `mobula submit`.
 //!
-//! The command starts a `Submission` on up to three nodes, the *replicas* of the job, which is where
-//! its rights are checked. Each replica stores the files, the state and the output. The first living
-//! one places a `Runner` where the demand fits, and the runner reports to all of them.
+//! Each job is a [role](mobula_node::roles), whose record has its files, its state and its output. The command
+//! starts a `Submission` on one node, which is where its rights are checked, and that node founds the role. The holder
+//! places a `Runner` where the demand fits, and the node of the runner holds the role until the attempt has ended.
 
+mod duty;
 mod job;
 mod leftovers;
+mod output;
+mod previous_release;
 mod process;
 pub(crate) mod protocol;
-mod replicas;
 mod runner;
 mod service;
-mod supervisor;
-
-use std::time::Instant;
 
 use mobula_actors::{Actor, Context, Fault, kind};
+use mobula_node::roles::Roles;
 use mobula_node::{Node, NodeBuilder};
 
-use protocol::{JobSpec, NoMessage, TRANSFER_TIMEOUT};
+use duty::JobDuty;
+#[cfg(feature = "cli")]
+pub(crate) use previous_release::replicas_among;
+use protocol::{JobSpec, NoMessage};
 pub(crate) use service::Jobs;
-use supervisor::Supervisor;
 
 /// The label of the nodes that give jobs their environment and their GPU. Older ones would ignore both.
 pub(crate) const LABEL: &str = "mobula.jobs";
 
 pub(crate) fn host(builder: NodeBuilder) -> NodeBuilder {
-    builder.label(LABEL).with(Jobs::default()).host::<Submission>().host::<runner::Runner>()
+    let builder = builder.label(LABEL).with(Roles::<JobDuty>::default()).with(Jobs::default());
+    builder
+        .host::<Submission>()
+        .host::<runner::Runner>()
+        .host::<previous_release::ReportingRunner>()
 }
 
-/// Makes its node a replica of a job as it starts.
+/// Makes its node the first holder of a job as it starts.
 pub(crate) struct Submission;
 kind!(Submission = "mobula.code.job");
 
@@ -40,18 +46,10 @@ impl Actor for Submission {
 
     async fn start(mut spec: JobSpec, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let node = Node::of(ctx)?;
-        // An object ends with its owner, so this node makes copies of its own.
-        for (_, content) in &mut spec.files {
-            let bytes = content.get().timeout(TRANSFER_TIMEOUT).await?;
-            *content = node.put(bytes.to_vec()).await?;
-        }
-        let jobs = Jobs::of(&node)?;
-        let entry = jobs.insert(&spec)?;
-        tracing::info!(job = entry.id, "accepted a job");
-        jobs.spawn(async move {
-            Supervisor { node, spec, entry: entry.clone() }.run().await;
-            entry.ended.get_or_init(Instant::now);
-        });
+        let id = spec.token.job_id();
+        duty::copy_files(&node, &mut spec).await?;
+        Jobs::add(&node, spec).await?;
+        tracing::info!(job = id, "accepted a job");
         Ok(Self)
     }
 
@@ -69,7 +67,9 @@ mod tests {
 
     #[test]
     fn jobs_need_the_right_to_send_code() {
-        for kind in [Submission::NAME, runner::Runner::NAME] {
+        for kind in
+            [Submission::NAME, runner::Runner::NAME, previous_release::ReportingRunner::NAME]
+        {
             let limited = Rights::of([Verb::Start]);
             assert!(limited.may_start(kind, &[0; 5]).is_err());
             assert!(limited.kinds([Rights::CODE]).may_start(kind, &[0; 5]).is_ok());

@@ -1,4 +1,4 @@
-//! The messages between `mobula submit`, the replicas of a job, and its runner.
+//! The messages between `mobula submit`, the nodes that keep a job, and its runner.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
 pub(crate) struct JobSpec {
     pub(crate) token: Token,
     pub(crate) submitted_us: u64,
-    /// The nodes that store the job. The first living one places its runners.
+    /// Empty, unless the job is kept as in release 0.4.0.
     pub(crate) replicas: Vec<NodeId>,
     pub(crate) command: Vec<String>,
     /// The files of the working directory, by name.
@@ -24,7 +24,7 @@ pub(crate) struct JobSpec {
     pub(crate) retries: u32,
 }
 
-/// The secret that permits updating a job. Only its submitter, replicas and runners know it.
+/// The secret that permits updating a job. Only its submitter and the nodes that keep it know it.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Token(pub(crate) [u8; 32]);
 
@@ -46,7 +46,8 @@ pub(crate) enum JobMsg {
     Read(String, Position, Reply<Option<Progress>>),
     /// The answer is `None` if the node has no such job.
     Cancel(String, Reply<Option<()>>),
-    /// The answer is whether the update was accepted. Repeating an update has no effect.
+    /// For a job that is kept as in release 0.4.0. The answer is whether the update was accepted. Repeating an update
+    /// has no effect.
     Update(Token, Update, Reply<bool>),
 }
 protocol!(JobMsg = "mobula.jobs/1", cold);

@@ -1,33 +1,30 @@
-//! Runs one attempt of a job, and reports to its replicas.
+//! Runs one attempt of a job.
 //!
 //! A placed actor ends with the node that placed it. The actor therefore only holds the demand, and
-//! the process belongs to a task of its own node.
+//! the process belongs to a task of its own node, which locks the role of the job meanwhile (JD-1).
 
 use std::time::Duration;
 
 use mobula_actors::demand::Demand;
 use mobula_actors::{Actor, ActorRef, Context, Fault, kind};
+use mobula_node::roles::RoleError;
 use mobula_node::{Node, extension};
 use tokio::sync::{mpsc, oneshot};
 
+use super::duty::JobRole;
+use super::job::State;
 use super::process::{self, Failure, Output, Prepared};
 use super::protocol::{Attempt, Chunk, JobSpec, NoMessage, Update};
-use super::replicas::Replicas;
-use super::service::Jobs;
+use super::service::{Jobs, roles_of};
 
-/// How often a job without output checks whether it has been cancelled.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause before a demand is reserved again that did not fit.
+const RESERVATION_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Runner;
-kind!(Runner = "mobula.code.job-run");
+kind!(Runner = "mobula.code.job-attempt");
 
 /// Holds the demand in place of a runner that has ended.
 struct Reservation;
-
-struct Reporter {
-    replicas: Replicas,
-    attempt: Attempt,
-}
 
 impl Actor for Runner {
     /// The job, and the number of the attempt.
@@ -36,19 +33,21 @@ impl Actor for Runner {
     const IS_BOXED: bool = true;
 
     async fn start((spec, number): Self::Args, ctx: &mut Context<Self>) -> Result<Self, Fault> {
-        let (node, mut holder) = (Node::of(ctx)?, ctx.me());
-        let here = node.id().ok_or_else(|| Fault::new("the node is not part of a cluster"))?;
-        let attempt = Attempt { number, runner: ctx.id(), node: here };
-        let reporter = Reporter { replicas: Replicas::new(node.clone(), &spec), attempt };
-        let prepared = process::prepare(&spec, ctx.devices()).await?;
-        Jobs::of(&node)?.spawn(async move {
-            tokio::select! {
-                () = reporter.run(node.clone(), prepared) => {}
-                () = keep_reserved(&node, &spec.demand, &mut holder) => {}
+        let node = Node::of(ctx)?;
+        let (roles, id, runner) = (roles_of(&node)?, spec.token.job_id(), ctx.me());
+        let run = async move |attempt, prepared| {
+            // A runner ends with the holder that has placed it, and the next holder places another one.
+            let locked = tokio::select! {
+                locked = roles.lock(&id) => locked,
+                () = until_down(&runner) => return,
+            };
+            match locked {
+                Ok(Some(role)) => run_attempt(node, &role, attempt, prepared).await,
+                Ok(None) => {}
+                Err(error) => tracing::warn!(job = id, %error, "cannot start a job"),
             }
-            holder.stop();
-        });
-        Ok(Self)
+        };
+        launch(ctx, &spec, number, run).await.map(|()| Self)
     }
 
     async fn handle(&mut self, _: NoMessage, _: &mut Context<Self>) -> Result<(), Fault> {
@@ -70,44 +69,33 @@ impl Actor for Reservation {
     }
 }
 
-impl Reporter {
-    async fn run(mut self, node: Node, prepared: Prepared) {
-        let update = match self.execute(node, prepared).await {
-            Ok(status) => Update::Exited(self.attempt, Ok(status)),
-            Err(Failure::Other(fault)) => Update::Exited(self.attempt, Err(fault.to_string())),
-            Err(Failure::Permanent(why)) => Update::Finished(Err(why)),
-        };
-        self.replicas.announce(update).await;
-    }
-
-    async fn execute(&mut self, node: Node, prepared: Prepared) -> Result<u8, Failure> {
-        self.report(Update::Running(self.attempt)).await.map_err(Failure::Other)?;
-        let (sender, output) = mpsc::channel(1);
-        let forwarded = async { self.forward(output).await.map_err(Failure::Other) };
-        let (status, ()) = tokio::try_join!(prepared.run(node, sender), forwarded)?;
-        Ok(status)
-    }
-
-    async fn forward(&mut self, mut output: mpsc::Receiver<Output>) -> Result<(), Fault> {
-        for sequence in 1.. {
-            let position = (self.attempt.number, sequence);
-            let update = match tokio::time::timeout(HEARTBEAT_INTERVAL, output.recv()).await {
-                Ok(Some((stream, bytes))) => {
-                    Update::Output(self.attempt, Chunk { position, stream, bytes })
-                }
-                Ok(None) => break,
-                Err(_) => Update::Running(self.attempt),
-            };
-            self.report(update).await?;
+/// Prepares the files of an attempt, and then calls `run` in a task that keeps the demand reserved.
+pub(super) async fn launch<A: Actor<Msg = NoMessage>, F: Future<Output = ()> + Send>(
+    ctx: &mut Context<A>,
+    spec: &JobSpec,
+    number: u32,
+    run: impl FnOnce(Attempt, Prepared) -> F + Send + 'static,
+) -> Result<(), Fault> {
+    let (node, mut reserver, demand) = (Node::of(ctx)?, ctx.me(), spec.demand.clone());
+    let here = node.id().ok_or_else(|| Fault::new("the node is not part of a cluster"))?;
+    let attempt = Attempt { number, runner: ctx.id(), node: here };
+    let prepared = process::prepare(spec, ctx.devices()).await?;
+    Jobs::of(&node)?.spawn(async move {
+        tokio::select! {
+            () = run(attempt, prepared) => {}
+            () = keep_reserved(&node, &demand, &mut reserver) => {}
         }
-        Ok(())
-    }
+        reserver.stop();
+    });
+    Ok(())
+}
 
-    async fn report(&mut self, update: Update) -> Result<(), Fault> {
-        if self.replicas.accept(update).await {
-            return Ok(());
-        }
-        Err(Fault::new("the job was cancelled, or has lost the nodes that store it"))
+/// Returns the update that says how an attempt has ended.
+pub(super) fn update_for(attempt: Attempt, ended: Result<u8, Failure>) -> Update {
+    match ended {
+        Ok(status) => Update::Exited(attempt, Ok(status)),
+        Err(Failure::Other(fault)) => Update::Exited(attempt, Err(fault.to_string())),
+        Err(Failure::Permanent(why)) => Update::Finished(Err(why)),
     }
 }
 
@@ -118,17 +106,43 @@ pub(super) async fn until_down(actor: &ActorRef<NoMessage>) {
     let _ = ended.await;
 }
 
-/// Replaces the holder of the demand whenever it ends. Returns only if the node is declared dead.
-async fn keep_reserved(node: &Node, demand: &Demand, holder: &mut ActorRef<NoMessage>) {
+/// Runs the process unless another runner has had this attempt, and kills it if the job is cancelled.
+async fn run_attempt(node: Node, role: &JobRole, attempt: Attempt, prepared: Prepared) {
+    let apply = |update| role.change(|job| job.apply(update)).unwrap_or(false);
+    // A standby that refuses the record is logged, and must not keep the job from running.
+    if !apply(Update::Running(attempt))
+        || !matches!(role.replicated().await, Ok(()) | Err(RoleError::Refused(..)))
+    {
+        return;
+    }
+    let (sender, mut output) = mpsc::channel::<Output>(1);
+    let store_output = async {
+        let mut position = (attempt.number, 0);
+        while let Some((stream, bytes)) = output.recv().await {
+            position.1 += 1;
+            apply(Update::Output(attempt, Chunk { position, stream, bytes }));
+        }
+    };
+    tokio::select! {
+        biased;
+        () = role.until(|job| job.state != State::Running(attempt)) => {}
+        (ended, ()) = async { tokio::join!(prepared.run(node, sender), store_output) } => {
+            apply(update_for(attempt, ended));
+        }
+    }
+}
+
+/// Replaces the actor that holds the demand whenever it ends. Returns only if the node is declared dead.
+async fn keep_reserved(node: &Node, demand: &Demand, reserver: &mut ActorRef<NoMessage>) {
     loop {
         tokio::select! {
             biased;
             () = extension::fenced(node) => return,
-            () = until_down(holder) => {}
+            () = until_down(reserver) => {}
         }
         match node.spawn(Reservation::spec(()).needs(demand.clone())).await {
-            Ok(reservation) => *holder = reservation,
-            Err(_) => tokio::time::sleep(HEARTBEAT_INTERVAL).await,
+            Ok(reservation) => *reserver = reservation,
+            Err(_) => tokio::time::sleep(RESERVATION_PAUSE).await,
         }
     }
 }

@@ -1,58 +1,49 @@
-//! The service that stores jobs on a replica.
+//! The part of a node that answers questions about its jobs, and runs their processes.
 //!
-//! It keeps at most `JOBS_MAX` jobs. To make room it forgets the oldest finished ones, and never one that
-//! is unfinished.
-//!
-//! - **JB-1** An update is accepted only with the whole token of its job. The id, which is public, allows
-//!   no more than reading and cancelling, and each of those needs a right.
+//! A node holds at most `JOBS_MAX` jobs. To make room it forgets the oldest finished ones, and never one that is
+//! unfinished.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
-use mobula_actors::Fault;
 use mobula_actors::id::NodeId;
+use mobula_actors::{Fault, Reply, SpawnBoxed};
 use mobula_net::Verb;
-use mobula_node::{Extension, Node, StatusTable, StatusValue};
+use mobula_node::roles::Roles;
+use mobula_node::{Extension, Node, StatusTable, StatusValue, WeakNode};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use super::duty::{JobDuty, JobRole};
 use super::job::{Job, State, describe};
-use super::protocol::{JobMsg, JobSpec, Token, Update};
+use super::previous_release;
+use super::protocol::{JobMsg, JobSpec, Position, Progress, Update};
+use crate::report::now_us;
 
 const CANCELLED: &str = "the job was cancelled";
 const JOBS_MAX: usize = 1_000;
-/// The output of all jobs beyond which finished ones are forgotten.
+/// The output of the jobs that a node holds beyond which finished ones are forgotten.
 const STORED_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Default)]
 pub(crate) struct Jobs {
-    /// The oldest first.
-    entries: Mutex<VecDeque<Arc<StoredJob>>>,
-    /// The supervisors of unfinished jobs, and the processes that run here.
+    roles: OnceLock<Arc<Roles<JobDuty>>>,
+    /// The placements that this node has begun, and the attempts that run here.
     tasks: Mutex<JoinSet<()>>,
 }
 
-pub(super) struct StoredJob {
-    pub(super) id: String,
-    token: Token,
-    program: String,
-    submitted: SystemTime,
-    pub(super) ended: OnceLock<Instant>,
-    pub(super) job: watch::Sender<Job>,
-}
-
 impl Jobs {
-    /// Whether this node stores or runs a job that has not finished.
+    /// Whether this node holds or runs a job that has not finished.
     pub(crate) fn has_work(&self) -> bool {
         let mut tasks = self.tasks.lock();
         remove_ended(&mut tasks);
-        !tasks.is_empty()
+        !tasks.is_empty() || self.count_unfinished() > 0
     }
 
     pub(super) fn of(node: &Node) -> Result<Arc<Self>, Fault> {
-        node.extension().ok_or_else(|| Fault::new("this node does not accept jobs"))
+        node.extension().ok_or_else(no_jobs)
     }
 
     /// Runs a task that ends with the node at the latest.
@@ -62,35 +53,75 @@ impl Jobs {
         tasks.spawn(task);
     }
 
-    pub(super) fn insert(&self, spec: &JobSpec) -> Result<Arc<StoredJob>, Fault> {
-        let mut entries = self.entries.lock();
-        evict(&mut entries);
-        if entries.len() >= JOBS_MAX {
+    /// Makes a node the holder of a new job, and waits until its standbys have that.
+    pub(super) async fn add(node: &Node, spec: JobSpec) -> Result<(), Fault> {
+        if Self::of(node)?.count_unfinished() >= JOBS_MAX {
             return Err(Fault::new(format!(
                 "{JOBS_MAX} jobs are unfinished: wait, or cancel some"
             )));
         }
-        let entry = Arc::new(StoredJob {
-            id: spec.token.job_id(),
-            token: spec.token,
-            program: spec.command.first().cloned().unwrap_or_default(),
-            submitted: SystemTime::UNIX_EPOCH + Duration::from_micros(spec.submitted_us),
-            ended: OnceLock::new(),
-            job: watch::Sender::new(Job::new(spec.retries)),
-        });
-        entries.push_back(entry.clone());
-        Ok(entry)
+        let id = spec.token.job_id();
+        let name = if spec.replicas.is_empty() { id } else { previous_release::replica_name(&id) };
+        let role = roles_of(node)?.found(&name, Job::new(spec)).await?;
+        if let Err(error) = role.replicated().await {
+            role.change(|job| job.apply(Update::Finished(Err(error.to_string()))))?;
+            return Err(error.into());
+        }
+        Ok(())
     }
 
-    fn find(&self, id: &str) -> Option<Arc<StoredJob>> {
-        self.entries.lock().iter().find(|entry| entry.id == id).cloned()
+    /// Ends the oldest finished jobs that a node holds, until the others are within the limits.
+    pub(super) fn forget_oldest(node: &Node) {
+        let Ok(jobs) = Self::of(node) else { return };
+        let size = |job: &Job| (job.finished_us, job.output.lock().bytes);
+        let mut held =
+            Vec::from_iter(jobs.held().filter_map(|role| Some((role.read(size)?, role))));
+        // The unfinished ones come first, and then the latest.
+        held.sort_by_key(|((finished_us, _), _)| finished_us.map(Reverse));
+        let mut stored_bytes = 0;
+        for (count, ((finished_us, bytes), role)) in held.into_iter().enumerate() {
+            stored_bytes += bytes;
+            if finished_us.is_some() && (count >= JOBS_MAX || stored_bytes > STORED_BYTES_MAX) {
+                role.end();
+            }
+        }
     }
 
-    /// Returns whether the update was accepted (JB-1).
-    fn update(&self, token: Token, update: Update) -> bool {
-        let entry = self.find(&token.job_id());
-        // The id is only the start of the digest, so another token can have the same id.
-        entry.is_some_and(|entry| entry.token.digest() == token.digest() && entry.apply(update))
+    fn all(&self) -> Vec<JobRole> {
+        self.roles.get().map(|roles| roles.all()).unwrap_or_default()
+    }
+
+    fn held(&self) -> impl Iterator<Item = JobRole> {
+        self.all().into_iter().filter(JobRole::is_held)
+    }
+
+    fn count_unfinished(&self) -> usize {
+        self.held().filter(|role| role.read(Job::is_finished) == Some(false)).count()
+    }
+
+    fn find(&self, id: &str) -> Option<JobRole> {
+        let roles = self.roles.get()?;
+        roles.get(id).or_else(|| roles.get(&previous_release::replica_name(id)))
+    }
+
+    /// An outcome is told only once the standbys have it, since they would otherwise repeat the attempt.
+    fn read(&self, id: &str, after: Position) -> Option<Progress> {
+        let role = self.find(id)?;
+        let mut progress = role.read(|job| job.read(after))?;
+        progress.outcome.take_if(|_| role.has_unconfirmed_change());
+        Some(progress)
+    }
+
+    /// Only the holder answers. A standby drops the reply, so that the client goes on looking for that.
+    fn cancel(&self, id: &str, reply: Reply<Option<()>>) {
+        let Some(role) = self.find(id) else { return reply.send(None) };
+        if role.change(|job| job.apply(Update::Finished(Err(CANCELLED.into())))).is_ok() {
+            Handle::current().spawn_boxed(async move {
+                // The job is cancelled even if a standby refuses the record.
+                let _ = role.replicated().await;
+                reply.send(Some(()));
+            });
+        }
     }
 }
 
@@ -102,13 +133,23 @@ impl Extension for Jobs {
         None
     }
 
+    async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
+        let roles = roles_of(&node.upgrade().ok_or_else(no_jobs)?)?;
+        self.roles.get_or_init(|| roles);
+        Ok(())
+    }
+
     async fn handle(&self, _: NodeId, message: JobMsg) {
         match message {
             JobMsg::Read(id, after, reply) => {
-                reply.send(self.find(&id).map(|entry| entry.job.borrow().read(after)));
+                reply.send(self.read(&id, after));
             }
-            JobMsg::Cancel(id, reply) => reply.send(self.find(&id).map(|entry| entry.cancel())),
-            JobMsg::Update(token, update, reply) => reply.send(self.update(token, update)),
+            JobMsg::Cancel(id, reply) => self.cancel(&id, reply),
+            JobMsg::Update(token, update, reply) => {
+                let role = self.find(&previous_release::replica_name(&token.job_id()));
+                let accept = |job: &mut Job| previous_release::accept(job, token, update);
+                reply.send(role.is_some_and(|role| role.change(accept) == Ok(true)));
+            }
         }
     }
 
@@ -117,15 +158,17 @@ impl Extension for Jobs {
     async fn tables(&self) -> Vec<StatusTable> {
         let mut table =
             StatusTable::new("Jobs", ["Submitted", "Job", "Program", "State", "Runs on"]);
-        self.entries.lock().iter().rev().for_each(|entry| table.push(entry.row()));
+        let dated_row = |job: &Job| (job.spec.submitted_us, row(job));
+        let mut rows = Vec::from_iter(self.all().iter().filter_map(|role| role.read(dated_row)));
+        rows.sort_by_key(|(submitted_us, _)| Reverse(*submitted_us));
+        rows.into_iter().for_each(|(_, row)| table.push(row));
         vec![table]
     }
 
     async fn details(&self, id: &str) -> Vec<StatusTable> {
         let mut table = StatusTable::new("Output of the job", ["Last lines"]);
-        table.rows.extend(
-            self.find(id).map(|entry| vec![StatusValue::Detail(entry.job.borrow().tail())]),
-        );
+        let tail = self.find(id).and_then(|role| role.read(|job| job.output.lock().tail()));
+        table.rows.extend(tail.map(|tail| vec![StatusValue::Detail(tail)]));
         vec![table]
     }
 
@@ -136,73 +179,38 @@ impl Extension for Jobs {
     }
 }
 
-impl StoredJob {
-    pub(super) fn apply(&self, update: Update) -> bool {
-        self.job.send_if_modified(|job| job.apply(update))
-    }
+pub(super) fn roles_of(node: &Node) -> Result<Arc<Roles<JobDuty>>, Fault> {
+    node.extension().ok_or_else(no_jobs)
+}
 
-    fn cancel(&self) {
-        self.apply(Update::Finished(Err(CANCELLED.into())));
-    }
+fn no_jobs() -> Fault {
+    Fault::new("this node does not accept jobs")
+}
 
-    fn row(&self) -> [StatusValue; 5] {
-        let (state, node) = match &self.job.borrow().state {
-            State::Waiting(_) => ("waiting for a node".into(), "".into()),
-            State::Running(attempt) => ("running".into(), StatusValue::Node(attempt.node)),
-            State::Finished(Ok(0)) => ("succeeded".into(), "".into()),
-            // The user has asked for this end, so it is not shown as a failure.
-            State::Finished(failure) if *failure == Err(CANCELLED.into()) => {
-                (describe(failure).into(), "".into())
-            }
-            State::Finished(failure) => {
-                let hint = format!("`mobula submit --attach {}` prints its output", self.id);
-                let age = self.ended.get().map_or(Duration::ZERO, Instant::elapsed);
-                (StatusValue::failure(format!("{}; {hint}", describe(failure)), age), "".into())
-            }
-        };
-        let submitted = StatusValue::Time(self.submitted);
-        [submitted, self.id.as_str().into(), self.program.as_str().into(), state, node]
-    }
+fn row(job: &Job) -> [StatusValue; 5] {
+    let id = job.spec.token.job_id();
+    let (state, node) = match &job.state {
+        State::Waiting(_) => ("waiting for a node".into(), "".into()),
+        State::Running(attempt) => ("running".into(), StatusValue::Node(attempt.node)),
+        State::Finished(Ok(0)) => ("succeeded".into(), "".into()),
+        // The user has asked for this end, so it is not shown as a failure.
+        State::Finished(failure) if *failure == Err(CANCELLED.into()) => {
+            (describe(failure).into(), "".into())
+        }
+        State::Finished(failure) => {
+            let hint = format!("`mobula submit --attach {id}` prints its output");
+            let age_us =
+                job.finished_us.map_or(0, |finished_us| now_us().saturating_sub(finished_us));
+            let age = Duration::from_micros(age_us);
+            (StatusValue::failure(format!("{}; {hint}", describe(failure)), age), "".into())
+        }
+    };
+    let submitted = SystemTime::UNIX_EPOCH + Duration::from_micros(job.spec.submitted_us);
+    let program = job.spec.command.first().map_or("", String::as_str);
+    [StatusValue::Time(submitted), id.as_str().into(), program.into(), state, node]
 }
 
 /// A `JoinSet` counts a task that has ended until it is joined.
 fn remove_ended(tasks: &mut JoinSet<()>) {
     while tasks.try_join_next().is_some() {}
-}
-
-/// Forgets the oldest finished jobs until there is room for another.
-fn evict(entries: &mut VecDeque<Arc<StoredJob>>) {
-    let bytes = |entry: &Arc<StoredJob>| entry.job.borrow().output_bytes;
-    while (entries.len() >= JOBS_MAX || entries.iter().map(bytes).sum::<usize>() > STORED_BYTES_MAX)
-        && let Some(oldest) = entries.iter().position(|entry| entry.job.borrow().is_finished())
-    {
-        entries.remove(oldest);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// JB-1.
-    #[test]
-    fn only_the_token_of_a_job_sets_its_result() {
-        let jobs = Jobs::default();
-        let token = Token([1; 32]);
-        let other = Token([2; 32]);
-        // Ids are short, so another token with the same id can be found.
-        let id = other.job_id();
-        let submitted = SystemTime::now();
-        let entry = |id| StoredJob {
-            id,
-            token,
-            program: String::new(),
-            submitted,
-            ended: OnceLock::new(),
-            job: watch::Sender::default(),
-        };
-        jobs.entries.lock().extend([id, token.job_id()].map(entry).map(Arc::new));
-        assert!(!jobs.update(other, Update::Finished(Ok(0))));
-        assert!(jobs.update(token, Update::Finished(Ok(0))));
-    }
 }

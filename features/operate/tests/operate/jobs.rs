@@ -71,8 +71,9 @@ fn a_job_continues_when_the_node_that_placed_it_dies() {
     assert_eq!(cluster.shows(&["top", "--services"], "each of 2 nodes").matches(&id).count(), 1);
 }
 
+/// JD-1.
 #[test]
-fn another_replica_retries_a_job_whose_node_dies() {
+fn a_standby_retries_a_job_whose_node_dies() {
     let cluster = start(4);
     fs::write(cluster.path("job"), format!("#!/bin/sh\n{GATED}")).unwrap();
     let mut job = cluster.command(&["submit", "--retries=3", "./job"]);
