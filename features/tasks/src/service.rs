@@ -13,6 +13,7 @@ use mobula_environments::{DriverRequest, Python};
 use mobula_keyed::{KeyedBuilder, KeyedOptions};
 use mobula_net::{Rights, Verb};
 use mobula_node::extension::TimelineBar;
+use mobula_node::roles::Roles;
 use mobula_node::{Extension, Node, NodeBuilder, StatusTable, StatusValue, WeakNode};
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
@@ -21,6 +22,7 @@ use tokio::time::Instant;
 use crate::actors::python::child::PythonActor;
 use crate::actors::python::detached::Founder;
 use crate::actors::python::keyed::PythonKey;
+use crate::actors::python::lasting_files::FileDuty;
 use crate::actors::python::service::ActorService;
 use crate::arguments::Parameters;
 use crate::error::TaskError;
@@ -129,7 +131,8 @@ impl TasksBuilder for NodeBuilder {
         let actors = ActorService::new(owner.clone(), host.clone(), pool);
         builder = builder
             .with(TaskService { host, owner, handlers: tasks.handlers, duplicate })
-            .with(actors);
+            .with(actors)
+            .with(Roles::<FileDuty>::default());
         let Some(interpreter) = tasks.interpreter else { return builder };
         builder = Python::add_to(builder, interpreter).host::<PythonActor>();
         if tasks.is_visitor {

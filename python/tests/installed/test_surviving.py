@@ -65,6 +65,12 @@ class Surviving(Nodes):
         flags = ["--key=observer.key", "--certificate=observer.cert", f"--address={self.addresses[0]}"]
         return subprocess.check_output([find_binary(), *command, *flags], cwd=self.folder, text=True)
 
+    def submit(self, *arguments):
+        if not (self.folder / "submitter.key").exists():
+            self.admit("submitter")
+        flags = ["--key=submitter.key", "--certificate=submitter.cert", f"--address={self.addresses[-1]}"]
+        return self.command("submit", *flags, *arguments)
+
     def test_no_answered_call_is_lost_through_kills_and_drains(self):
         # PA-1, PA-2
         self.grow_to(3)
@@ -176,6 +182,47 @@ class Surviving(Nodes):
         mobula.kill(till)
         self.assertRaises(LookupError, mobula.lookup, "till")
         self.assertRaises(mobula.ActorDiedError, get, till.add.remote())
+
+    def test_a_detached_actor_keeps_its_files_while_it_waits_and_all_nodes_are_replaced(self):
+        self.grow_to(2)
+        self.start("gpu-1", arguments=("python", "--label=gpu"))
+        self.join()
+        log = log_class().options(name="log", detached=True, labels=["gpu"]).remote(2 << 20)
+        self.assertEqual(get(log.add.remote("tea")), 1)
+        self.end(get(log.place.remote())[1], SIGKILL)
+        for node in list(self.nodes):
+            self.grow_to(3)
+            self.end(node, SIGTERM)
+        self.start("gpu-2", arguments=("python", "--label=gpu"))
+        self.assertEqual(get(log.add.options(retries=1).remote("milk")), 2)
+
+    def test_a_job_and_its_output_outlive_the_nodes_that_were_there_when_it_was_submitted(self):
+        self.start("first", arguments=("node",))
+        started, gate = self.folder / "started", self.folder / "gate"
+        script = f"echo begin; touch {started}; until [ -e {gate} ]; do sleep 0.1; done; echo end"
+        self.start("second", arguments=("node",))
+        job = self.submit("--detach", "--label=second", "sh", "-c", script)
+        eventually(started.exists)
+        first, second = self.nodes
+        self.end(first, SIGTERM)
+        gate.touch()
+        self.assertEqual(self.submit("--attach", job), "begin\nend")
+        self.start("third", arguments=("node",))
+        self.assertEqual(self.submit("--label=third", "echo", "joined"), "joined")
+        self.end(second, SIGTERM)
+        self.assertEqual(self.submit("--attach", job), "begin\nend")
+
+    def test_the_retry_of_a_job_waits_for_the_replacement_of_its_only_suitable_node(self):
+        self.start("first", arguments=("node",))
+        self.start("gpu-1", arguments=("node", "--label=gpu"))
+        started = self.folder / "started"
+        script = f"if [ -e {started} ]; then echo again; else touch {started}; sleep 600; fi"
+        job = self.submit("--detach", "--label=gpu", "--retries=1", "sh", "-c", script)
+        eventually(started.exists)
+        self.end(list(self.nodes)[1], SIGTERM)
+        eventually(lambda: "retrying" in self.submit("--show", job))
+        self.start("gpu-2", arguments=("node", "--label=gpu"))
+        self.assertEqual(self.submit("--attach", job), "again")
 
     def test_the_name_of_a_detached_supervisor_is_taken_only_while_it_runs(self):
         # TN-2, TN-3

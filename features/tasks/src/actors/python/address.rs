@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::{CallError, Why};
-use mobula_node::{ClusterTree, ClusterTreeError, Node, Standing, TreeLine};
+use mobula_node::{ClusterTree, ClusterTreeError, Node, Standing, TreeLine, WeakNode};
 use mobula_resources::store::Secret;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,8 @@ pub(super) const STOP_TIMEOUT: Duration = EXIT_GRACE.saturating_mul(2);
 
 /// The pause before a tree is asked again that is out of reach, or still being taken over.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How often a node asks whether a detached actor still needs its files.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
 
 /// All that the handle of a detached actor has.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -75,13 +77,39 @@ impl Address {
         }
     }
 
+    /// Waits until the actor has ended for good. Returns `false` if this node ends first.
+    pub(super) async fn until_ended(&self, node: &WeakNode) -> bool {
+        // An actor also seems to have ended before its tree has started, and from a node that is cut off.
+        // So two checks in a row must agree.
+        let mut seemed_ended = false;
+        loop {
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+            let Some(node) = node.upgrade() else { return false };
+            let has_ended = self.has_ended_for_good(&node).await;
+            if has_ended && seemed_ended {
+                return true;
+            }
+            seemed_ended = has_ended;
+        }
+    }
+
     /// Whether the actor is known to have ended. An actor that does not answer has not.
-    pub(super) async fn has_ended(&self, node: &Node) -> bool {
+    async fn has_ended(&self, node: &Node) -> bool {
         match self.find(node).await {
             Ok(Some(actor)) => actor.is_replaced().await,
             Ok(None) => true,
             Err(_) => false,
         }
+    }
+
+    /// A child that has stopped can start again with a sibling, as long as its tree lists it.
+    async fn has_ended_for_good(&self, node: &Node) -> bool {
+        let is_stopped_here = |line: &TreeLine| line.name == self.child && line.state == "stopped";
+        self.has_ended(node).await
+            && match tree_named(node, &self.name).status().await {
+                Ok(status) => !status.lines.iter().skip(1).any(is_stopped_here),
+                Err(error) => matches!(error, ClusterTreeError::NotFound(_)),
+            }
     }
 
     async fn follow(&self, owner: &Owner, location: &Publisher) -> TaskError {

@@ -1,10 +1,8 @@
-//! The files that a node keeps for Python actors, wherever these run: large states, and the code
-//! and arguments of detached actors.
+//! The large states of the Python actors that were created on this node, wherever these run.
 //!
-//! The store has an entry for each actor, and finds a file in it by its digest. The creator of an
-//! attached actor opens the entry and holds it. The entry of a detached actor opens with its first
-//! files, and is removed some time after the actor has ended. A run cannot replace the files of a
-//! later run, because an entry remembers the epoch that filled it.
+//! The store has an entry for each actor, and finds a file in it by its digest. The creator of the
+//! actor opens the entry and holds it. A run cannot replace the files of a later run, because an entry
+//! remembers the epoch that filled it.
 //!
 //! Invariants:
 //! - **TS-1** A file is accepted only once its content is in the object store of this node, so it
@@ -12,23 +10,19 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use mobula_actors::SpawnBoxed;
 use mobula_actors::id::Epoch;
-use mobula_node::WeakNode;
 use mobula_resources::store::{ObjectRef, Secret};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use super::address::Address;
+use super::previous_release;
 use crate::error::TaskError;
 use crate::owner::Owner;
 use crate::value::{Data, Value};
-
-/// How often a node asks whether a detached actor still needs its files.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The blake3 digest of a file.
 pub(super) type Digest = [u8; 32];
@@ -74,36 +68,38 @@ impl BlobStore {
         EntryGuard { store: Arc::downgrade(self), secret }
     }
 
-    /// Replaces the files of an actor. Only those that its entry lacks are copied to this node (TS-1).
+    /// Replaces the files of an actor.
     pub(super) async fn fill(
         self: &Arc<Self>,
         owner: &Owner,
         contents: Contents,
     ) -> Result<(), TaskError> {
         let Contents { secret, address, epoch, files: wanted } = contents;
-        let mut files = Vec::with_capacity(wanted.len());
-        for File { digest, object } in wanted {
-            files.push(match self.get(&secret, &digest) {
-                Some(object) => File { digest, object },
-                None => File { digest, object: copy_here(owner, object).await? },
-            });
-        }
-        // Nobody holds the entry of a detached actor, so a task does. An attached actor whose entry
+        let files = copy_missing(owner, wanted, |digest| self.get(&secret, digest)).await?;
+        // Only a node of 0.4.0 sends the files of a detached actor here. An attached actor whose entry
         // is missing has ended, and is refused below.
         if let Some(address) = address.filter(|_| !self.0.lock().contains_key(&secret)) {
-            Handle::current().spawn_boxed(sweep(self.open(secret), address, owner.node.clone()));
+            Handle::current().spawn_boxed(previous_release::keep(
+                self.open(secret),
+                address,
+                owner.node.clone(),
+            ));
         }
         match self.0.lock().get_mut(&secret).filter(|entry| entry.epoch <= epoch) {
             Some(entry) => *entry = ActorFiles { epoch, files },
-            None => return Err(TaskError::ActorDied("it has ended or was replaced".into())),
+            None => return Err(replaced()),
         }
         Ok(())
     }
 
     pub(super) fn get(&self, secret: &Secret, digest: &Digest) -> Option<ObjectRef> {
-        let entries = self.0.lock();
-        let file = entries.get(secret)?.files.iter().find(|file| file.digest == *digest)?;
-        Some(file.object.clone())
+        find(&self.0.lock().get(secret)?.files, digest)
+    }
+}
+
+impl Contents {
+    pub(super) fn get(&self, digest: &Digest) -> Option<ObjectRef> {
+        find(&self.files, digest)
     }
 }
 
@@ -124,18 +120,27 @@ pub(super) async fn copy_here(owner: &Owner, object: ObjectRef) -> Result<Object
     Ok(owner.store.put(bytes).await?)
 }
 
-/// Keeps the entry of a detached actor until the actor has ended.
-async fn sweep(guard: EntryGuard, address: Address, node: WeakNode) {
-    // An actor also seems to have ended before its tree has started, and from a node that is cut off.
-    // Its files are therefore kept until two checks in a row agree.
-    let mut seemed_ended = false;
-    loop {
-        tokio::time::sleep(SWEEP_INTERVAL).await;
-        let Some(node) = node.upgrade() else { return };
-        let has_ended = address.has_ended(&node).await;
-        if has_ended && seemed_ended {
-            return drop(guard);
-        }
-        seemed_ended = has_ended;
+/// Returns the same files on this node. Only those that `own` does not find are copied (TS-1).
+pub(super) async fn copy_missing(
+    owner: &Owner,
+    wanted: Vec<File>,
+    own: impl Fn(&Digest) -> Option<ObjectRef>,
+) -> Result<Vec<File>, TaskError> {
+    let mut files = Vec::with_capacity(wanted.len());
+    for File { digest, object } in wanted {
+        files.push(match own(&digest) {
+            Some(object) => File { digest, object },
+            None => File { digest, object: copy_here(owner, object).await? },
+        });
     }
+    Ok(files)
+}
+
+/// Returns the error for a run whose files are no longer wanted.
+pub(super) fn replaced() -> TaskError {
+    TaskError::ActorDied("it has ended or was replaced".into())
+}
+
+fn find(files: &[File], digest: &Digest) -> Option<ObjectRef> {
+    files.iter().find(|file| file.digest == *digest).map(|file| file.object.clone())
 }

@@ -21,8 +21,6 @@ use crate::value::{Data, Value};
 
 /// The pause before a checkpoint is sent again. It is lost while a tree is being taken over.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How often a detached actor checks that enough nodes have its files.
-const COPIES_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Sends a checkpoint to the supervisor, as the result of `Context::keeper` does.
 pub(super) type Keep = Box<dyn Fn(u64, Bytes, Box<dyn FnOnce() + Send>) + Send + Sync>;
@@ -137,23 +135,20 @@ impl Writer {
         mut states: watch::Receiver<(u64, Value)>,
         report: mpsc::UnboundedSender<(u64, Result<(), TaskError>)>,
     ) {
-        let mut checks = tokio::time::interval(COPIES_INTERVAL);
-        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                biased;
-                _ = checks.tick(), if !self.copies.permanent.is_empty() => self.restore_copies().await,
-                Ok(()) = states.changed() => {
-                    let (number, state) = states.borrow_and_update().clone();
-                    let outcome = self.write(state).await;
-                    if let Err(error) = &outcome {
-                        tracing::warn!(target: "mobula::tasks", %error, "an actor's state was not stored");
-                    }
-                    // Without a receiver, the run has ended.
-                    let _ = report.send((number, outcome));
-                }
-                else => return,
+        // The files may have been stored by a node of 0.4.0, and then have no role yet.
+        if !self.copies.permanent.is_empty()
+            && let Err(error) = self.copies.store(self.state_file.as_slice()).await
+        {
+            tracing::warn!(target: "mobula::tasks", %error, "a detached actor's files were not copied");
+        }
+        while states.changed().await.is_ok() {
+            let (number, state) = states.borrow_and_update().clone();
+            let outcome = self.write(state).await;
+            if let Err(error) = &outcome {
+                tracing::warn!(target: "mobula::tasks", %error, "an actor's state was not stored");
             }
+            // Without a receiver, the run has ended.
+            let _ = report.send((number, outcome));
         }
     }
 
@@ -183,13 +178,5 @@ impl Writer {
         self.sequence += 1;
         (self.keep)(self.sequence, checkpoint, Box::new(move || confirm.send(()).unwrap_or(())));
         confirmed.await.is_ok()
-    }
-
-    async fn restore_copies(&mut self) {
-        if self.copies.are_misplaced()
-            && let Err(error) = self.copies.store(self.state_file.as_slice()).await
-        {
-            tracing::warn!(target: "mobula::tasks", %error, "a detached actor's files were not copied");
-        }
     }
 }

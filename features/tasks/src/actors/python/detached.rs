@@ -5,7 +5,7 @@
 //! lasting nodes, and asks the [`Founder`] of one such node to start the tree.
 //!
 //! Invariants:
-//! - **TN-1** All files that a child needs are in the blob stores before its tree starts.
+//! - **TN-1** All files that a child needs are stored before its tree starts.
 //! - **TN-2** An actor is refused if its class or arguments refer to something that ends with its
 //!   creator.
 //! - **TN-3** If a first constructor fails, the tree is stopped, which frees its name.
@@ -75,12 +75,12 @@ impl Detached {
         rules: Rules,
         wanted: Vec<Wanted>,
     ) -> Result<bool, TaskError> {
-        let (_, request) = self.hand_over(&owner, rules, wanted).await?;
+        let (_, request) = self.request_start(&owner, rules, wanted).await?;
         self.outcome(request).await
     }
 
     /// Sends all that the start needs to a lasting node, and returns that node and the open request.
-    pub(super) async fn hand_over(
+    pub(super) async fn request_start(
         &self,
         owner: &Arc<Owner>,
         rules: Rules,

@@ -3,8 +3,8 @@
 //! A [`blueprint`] describes a supervisor with its children, the [`child`] actors. It starts on the node
 //! of its creator ([`attached`]) or as a tree on the cluster ([`detached`], [`starting`]). Each [`run`] of a
 //! child gets a process, calls the constructor and restores the state that [`checkpoints`] has stored. What
-//! is too large for a checkpoint or must outlive its creator lies in the [`blob_store`] of other nodes
-//! ([`copies`]). Actors for each key are [`keyed`].
+//! is too large for a checkpoint lies in the [`blob_store`] of its creator, and what must outlive that in
+//! [`lasting_files`]. A run reaches both through [`copies`]. Actors for each key are [`keyed`].
 //!
 //! Invariants:
 //! - **PA-1** The calls of one handle start in order, also across restarts and moves. Each run has a
@@ -23,7 +23,9 @@ pub(crate) mod detached;
 pub(crate) mod interop;
 pub(crate) mod keyed;
 mod kind;
+pub(crate) mod lasting_files;
 pub(crate) mod monitor;
+mod previous_release;
 mod run;
 pub(crate) mod service;
 pub(crate) mod starting;

@@ -107,7 +107,7 @@ impl Run {
     }
 
     async fn prepare(&self, grant: &mut Grant, keep: Keep) -> Result<Prepared, TaskError> {
-        let copies = |keepers| Copies::new(self.owner.clone(), keepers, self.epoch);
+        let copies = |location| Copies::new(self.owner.clone(), location, self.epoch);
         let (copies, inputs, job) = match &self.origin {
             Origin::Attached { creator, job, inputs } => {
                 grant.terms.job = Some(job.clone());

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{Reply, SpawnBoxed, protocol};
@@ -15,6 +16,8 @@ use tokio::sync::{OnceCell, SetOnce};
 
 use super::address::Address;
 use super::blob_store::{BlobStore, Contents, Digest};
+use super::lasting_files::{self, roles_of};
+use super::previous_release;
 use crate::error::TaskError;
 use crate::host::Host;
 use crate::owner::Owner;
@@ -84,12 +87,19 @@ impl Extension for ActorService {
                 Handle::current().spawn_boxed(fill);
             }
             ActorServiceMsg::Read(secret, digest, reply) => {
-                reply.send(self.blob_store.get(&secret, &digest));
+                let roles = roles_of(&self.owner().await.node);
+                let lasting =
+                    roles.ok().and_then(|roles| lasting_files::get(&roles, &secret, &digest));
+                reply.send(lasting.or_else(|| self.blob_store.get(&secret, &digest)));
             }
             ActorServiceMsg::Handle(actor, reply) => {
                 reply.send(self.handles.lock().get(&actor).cloned());
             }
         }
+    }
+
+    async fn drain(&self, _: Duration) {
+        previous_release::share_all(&self.owner().await.node).await;
     }
 
     async fn status(&self) {}

@@ -126,7 +126,7 @@ impl Unawaited {
     async fn finish(self, is_needed: oneshot::Sender<()>) {
         let Self { owner, detached, rules, wanted, start, .. } = self;
         let work = async {
-            let (founder, request) = detached.hand_over(&owner, rules, wanted).await?;
+            let (founder, request) = detached.request_start(&owner, rules, wanted).await?;
             // Any answer shows that the request before it has arrived, so this node may now stop.
             owner.source_on(founder, &Secret::default()).await;
             drop(is_needed);
