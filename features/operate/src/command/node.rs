@@ -8,7 +8,7 @@ use mobula_command::PYTHON_MARK;
 use mobula_http::Metrics;
 use mobula_node::{Node, NodeBuilder, NodeConfig};
 
-use super::declared::{Declaration, keeper, trial};
+use super::declared::{Declaration, reconciler, trial};
 use crate::error::{OperateError, Result};
 use crate::launch::state::write_atomically;
 use crate::providers::{JsonCommand, Kubernetes, LocalProcesses, SshHosts};
@@ -92,7 +92,7 @@ impl OperateArgs {
     /// Fails if the provider does not fit the launcher.
     pub fn apply(&self, builder: NodeBuilder) -> Result<NodeBuilder> {
         let builder = self.autoscaler()?.into_iter().fold(builder, NodeBuilder::autoscale);
-        let builder = keeper::add(builder, &self.services());
+        let builder = reconciler::add(builder, &self.services());
         if let Some(dir) = NodeConfig::variable("MOBULA_DIR") {
             write_atomically(&Path::new(&dir).join(PYTHON_MARK), "")?;
         }

@@ -1,10 +1,11 @@
 //! The services that a node is told to run, with `--serve` and `--llm`.
 //!
 //! A declaration is the command line of `mobula serve` or `mobula llm`, which also parse and run it. Before
-//! a node joins, [`trial`] shows that it can load the service. Afterwards, [`keeper`] starts the service on the
+//! a node joins, [`trial`] shows that it can load the service. Afterwards, [`reconciler`] starts the service on the
 //! cluster. Each replica loads the files of its own node, so replacing the nodes replaces the code.
 
-pub(super) mod keeper;
+mod previous_release;
+pub(super) mod reconciler;
 pub(super) mod trial;
 
 use std::path::Path;
@@ -127,7 +128,7 @@ impl Declaration {
 
     /// The label of the nodes that have its files.
     pub(super) fn label(&self) -> String {
-        format!("serves={}", self.name)
+        label_of(&self.name)
     }
 
     /// Returns the host on which it listens, if it names one.
@@ -237,6 +238,10 @@ impl Declaration {
 /// Returns the seconds for which a node should wait in a drain, so that replicas can load elsewhere.
 pub(super) fn drain_seconds(services: &[Declaration]) -> Option<u64> {
     services.iter().map(|service| service.start_timeout().as_secs()).max()
+}
+
+fn label_of(service: &str) -> String {
+    format!("serves={service}")
 }
 
 /// Returns this program as a command that cannot take the place of its node.

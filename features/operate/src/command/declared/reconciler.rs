@@ -1,7 +1,7 @@
 //! Keeps the declared services running on the cluster.
 //!
-//! Of the nodes that declare a service, the oldest one runs the commands that start and change it. The others
-//! copy from it which version it has applied, so that any of them can continue.
+//! Each declared service is a [role](mobula_node::roles) of the nodes that declare it. Its holder runs the commands
+//! that start and change the service, and its record is the version that has been applied.
 //!
 //! - **DK-1** A running service is changed only when all nodes that declare it agree, which is at the end of a
 //!   rollout that has succeeded.
@@ -19,13 +19,13 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{ExponentialBackoff, Fault, Reply, SpawnBoxed, protocol};
 use mobula_environments::Python;
 use mobula_net::Verb;
+use mobula_node::roles::{Duty, Role, Roles};
 use mobula_node::{Entrance, Extension, Member, Node, NodeBuilder, Standing, WeakNode, extension};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
-use super::{Declaration, Fingerprint, mobula, trial};
+use super::{Declaration, Fingerprint, label_of, mobula, previous_release, trial};
 use crate::error::{Context, OperateError, Result};
 use crate::lifecycle::Probes;
 
@@ -46,10 +46,24 @@ struct DeclaredServices {
 struct DeclaredService {
     declaration: Declaration,
     wanted: Fingerprint,
-    applied: Mutex<Option<Fingerprint>>,
+    roles: OnceLock<Arc<Roles<DeclarationDuty>>>,
     is_served: AtomicBool,
     /// A node that shuts down closes its ports before it tells the others.
     is_closing: AtomicBool,
+}
+
+/// Its record is the declaration that has been applied, if there is one.
+pub(super) struct DeclarationDuty;
+
+impl Duty for DeclarationDuty {
+    type Record = Option<Fingerprint>;
+    const PROTOCOL: &'static str = "mobula.code.declarations/1";
+    /// Each of them needs the record to tell whether it is ready.
+    const STANDBYS: usize = usize::MAX;
+
+    fn may_hold(service: &str, member: &Member) -> bool {
+        member.labels.contains(&label_of(service))
+    }
 }
 
 /// Asks what a node declares for a service, and what it knows to have been applied.
@@ -63,17 +77,17 @@ pub(in crate::command) fn add(builder: NodeBuilder, services: &[Declaration]) ->
         return builder;
     }
     let kept = |declaration: &Declaration| {
-        let (applied, is_served, is_closing) = Default::default();
+        let (roles, is_served, is_closing) = Default::default();
         Arc::new(DeclaredService {
             wanted: declaration.fingerprint(),
             declaration: declaration.clone(),
-            applied,
+            roles,
             is_served,
             is_closing,
         })
     };
     let builder = services.iter().map(Declaration::label).fold(builder, NodeBuilder::label);
-    builder.with(DeclaredServices {
+    builder.with(Roles::<DeclarationDuty>::default()).with(DeclaredServices {
         services: services.iter().map(kept).collect(),
         node: OnceLock::new(),
     })
@@ -94,6 +108,7 @@ impl Extension for DeclaredServices {
         })?;
         self.node.get_or_init(|| weak.clone());
         for kept in &self.services {
+            kept.roles.get_or_init(|| node.extension().unwrap_or_default());
             node.add_entrance(kept.clone());
             Handle::current().spawn_boxed(kept.clone().keep(weak.clone(), python.clone()));
         }
@@ -102,7 +117,7 @@ impl Extension for DeclaredServices {
 
     async fn handle(&self, _: NodeId, Ask(name, reply): Ask) {
         let kept = self.services.iter().find(|kept| kept.declaration.name == name);
-        reply.send(kept.map(|kept| (kept.wanted.clone(), kept.applied.lock().clone())));
+        reply.send(kept.map(|kept| (kept.wanted.clone(), kept.applied())));
     }
 
     async fn drain(&self, _: Duration) {
@@ -161,21 +176,17 @@ impl DeclaredService {
         }
     }
 
-    /// Returns what this node has to do, if it is the oldest. Otherwise it copies from that one.
+    /// Returns what this node has to do, if it holds the role.
     async fn next_change(&self, node: &Node, is_gone: bool, fits_here: bool) -> Option<Change> {
         // A node that has not found its cluster would start a second service.
         node.extension::<Probes>().is_none_or(|probes| probes.has_joined(node)).then_some(())?;
-        let holders = self.holders(node);
-        let oldest = *holders.first()?;
-        let is_oldest = Some(oldest) == node.id();
-        if !is_oldest {
-            let (_, applied) = self.ask(node, oldest).await?;
-            *self.applied.lock() = applied;
-        }
-        let applied = self.applied.lock().clone();
+        let declarers = self.declarers(node);
+        let role = self.role_among(node, &declarers).await?;
+        let is_in_charge = !previous_release::follow_oldest(node, &declarers, &role).await?;
+        let applied = self.applied();
         // DK-2.
         self.is_served.fetch_or(applied.is_none() && !fits_here, Ordering::Relaxed);
-        is_oldest.then_some(())?;
+        (is_in_charge && role.is_held() && declarers.contains(&node.id()?)).then_some(())?;
         let Some(applied) = applied else { return Some(Change::Update) };
         if is_gone {
             return Some(Change::Revive);
@@ -187,7 +198,8 @@ impl DeclaredService {
         if node.members().iter().any(|it| is_leaving(it) && it.labels.contains(&label)) {
             return None;
         }
-        let answers = join_all(holders.iter().map(|holder| self.ask(node, *holder))).await;
+        let answers =
+            join_all(declarers.iter().map(|other| ask(node, *other, &self.declaration.name))).await;
         // DK-1.
         let all_agree = answers.iter().all(|it| it.as_ref().is_some_and(|it| it.0 == self.wanted));
         all_agree.then_some(change)
@@ -197,7 +209,7 @@ impl DeclaredService {
     async fn stop_if_last(&self, node: &Node) {
         let is_other = |id: NodeId| Some(id) != node.id();
         let has_successor = node.members().iter().any(|it| is_other(it.node) && it.is_available());
-        let is_last = has_successor && !self.holders(node).into_iter().any(is_other);
+        let is_last = has_successor && !self.declarers(node).into_iter().any(is_other);
         let Some(python) = node.extension::<Python>().filter(|_| is_last) else { return };
         let service = &self.declaration.name;
         tracing::info!(target: "mobula::serve", service, "stopping a service that no other node declares");
@@ -208,7 +220,7 @@ impl DeclaredService {
     }
 
     /// Returns the nodes that declare the service and may run code, the oldest first.
-    fn holders(&self, node: &Node) -> Vec<NodeId> {
+    fn declarers(&self, node: &Node) -> Vec<NodeId> {
         let (label, mut members) = (self.declaration.label(), node.members());
         members.retain(|it| {
             it.stays()
@@ -220,33 +232,47 @@ impl DeclaredService {
         members.into_iter().map(|it| it.node).collect()
     }
 
-    async fn ask(&self, node: &Node, other: NodeId) -> Option<(Fingerprint, Option<Fingerprint>)> {
-        let keeper = node.extension_on::<DeclaredServices>(other)?;
-        keeper
-            .call(|reply| Ask(self.declaration.name.clone(), reply))
-            .timeout(ANSWER_TIMEOUT)
-            .await
-            .ok()?
+    /// Returns the role of the service, which the oldest node founds if no other one has it.
+    async fn role_among(&self, node: &Node, declarers: &[NodeId]) -> Option<Role<DeclarationDuty>> {
+        let (roles, name) = (self.roles.get()?, &self.declaration.name);
+        let founder =
+            declarers.iter().find(|other| !extension::is_of_previous_release(node, **other));
+        if roles.get(name).is_none()
+            && founder.copied() == node.id()
+            && roles.lock(name).await.ok()?.is_none()
+        {
+            roles.found(name, None).await.ok()?;
+        }
+        roles.get(name)
+    }
+
+    fn applied(&self) -> Option<Fingerprint> {
+        self.roles.get()?.get(&self.declaration.name)?.read(Option::clone)?
     }
 
     /// During a rollout, the service still has the port of the previous declaration.
     async fn is_open(&self) -> bool {
-        let Some(applied) = self.applied.lock().clone() else { return false };
+        let Some(applied) = self.applied() else { return false };
         let connected = TcpStream::connect(applied.address);
         tokio::time::timeout(ANSWER_TIMEOUT, connected).await.is_ok_and(|socket| socket.is_ok())
     }
 
     async fn make(&self, change: Change, socket: &str) -> Result<()> {
         let Declaration { name: service, flags, .. } = &self.declaration;
+        let roles = self.roles.get().ok_or_else(|| OperateError::new("the node has stopped"))?;
+        // A drain must not pass the role on while its command runs.
+        let Some(role) = roles.lock(service).await.map_err(OperateError::new)? else {
+            return Ok(());
+        };
         tracing::info!(target: "mobula::serve", service, ?change, "applying the declaration of a service");
         let more = vec!["--detach".into(), format!("--label={}", self.declaration.label())];
         let serve = self.declaration.words([flags.clone(), more].concat());
         let scale = ["services", "scale", service, &self.wanted.replicas].map(str::to_owned);
         let words: &[String] = if change == Change::Scale { &scale } else { &serve };
         let output = run(words, socket, &format!("{change:?}")).await?;
-        let (mut applied, wanted) = (self.applied.lock(), self.wanted.clone());
+        let wanted = self.wanted.clone();
         let has_started = output.contains("listening on");
-        *applied = Some(match applied.take().filter(|_| !has_started) {
+        let applied = match self.applied().filter(|_| !has_started) {
             // Somebody may have scaled it by hand, so a deploy applies the number again.
             Some(before) if change == Change::Update => {
                 Fingerprint { code: wanted.code, replicas: String::new(), ..before }
@@ -255,9 +281,20 @@ impl DeclaredService {
                 Fingerprint { replicas: wanted.replicas, ..before }
             }
             _ => wanted,
-        });
-        Ok(())
+        };
+        role.change(|record| *record = Some(applied)).map_err(OperateError::new)
     }
+}
+
+/// Returns what another node declares for a service, and what it knows to have been applied.
+pub(super) async fn ask(
+    node: &Node,
+    other: NodeId,
+    service: &str,
+) -> Option<(Fingerprint, Option<Fingerprint>)> {
+    let asked =
+        node.extension_on::<DeclaredServices>(other)?.call(|reply| Ask(service.to_owned(), reply));
+    asked.timeout(ANSWER_TIMEOUT).await.ok()?
 }
 
 /// Runs a command of this program on the node with this socket, and returns its output.
