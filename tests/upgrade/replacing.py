@@ -1,0 +1,185 @@
+#!/usr/bin/env python3
+"""Replaces the nodes of `mobula node` one at a time, from the previous release to the checkout and back.
+
+Meanwhile a declared service answers and follows its declaration, a detached actor keeps its large state, and the
+`mobula submit` of either release runs jobs. Run it with the Python of `target/venv`. All nodes listen on loopback.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import NamedTuple
+from urllib.request import urlopen
+
+sys.dont_write_bytecode = True
+
+from check import PATIENCE_S, PREVIOUS, ROOT, TARGET  # noqa: E402
+
+NODES = 2
+MODEL = """
+class Model:
+    def __init__(self, deploy):
+        self.number = int(deploy)
+
+    def deploy(self):
+        return self.number
+"""
+COUNT = """
+import os, sys, mobula
+mobula.init(sys.argv[1], key="client.key", certificate="client.cert")
+
+@mobula.actor(name="till", detached=True)
+class Till:
+    def __init__(self):
+        self.count, self.ballast = 0, os.urandom(2 << 20)
+
+    @mobula.stored
+    def add(self):
+        self.count += 1
+        return self.count
+
+till = Till.remote() if sys.argv[2] == "1" else mobula.lookup("till")
+print(mobula.get(till.add.remote(), timeout=60))
+"""
+
+
+class Release(NamedTuple):
+    name: str
+    program: Path
+    package: Path
+
+    def variables(self) -> dict[str, str]:
+        return {**os.environ, "PYTHONPATH": str(self.package), "MOBULA_BINARY": str(self.program)}
+
+
+class Node(NamedTuple):
+    name: str
+    address: str
+    process: subprocess.Popen[bytes]
+
+
+class Cluster:
+    def __init__(self, stack: ExitStack, release: Release) -> None:
+        self.stack, self.release = stack, release
+        self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        self.nodes: list[Node] = []
+        self.port, self.started, self.count = free_port(), 0, 0
+        (self.folder / "model.py").write_text(MODEL)
+        self.run(release, "keygen", "--cluster", "cluster.key")
+        self.admit("client")
+
+    def run(self, release: Release, *words: str, program: Path | None = None) -> str:
+        command = [str(program or release.program), *words]
+        variables = release.variables()
+        return subprocess.check_output(command, cwd=self.folder, env=variables, text=True, timeout=120).strip()
+
+    def admit(self, name: str) -> None:
+        peer = self.run(self.release, "keygen", f"{name}.key")
+        self.run(self.release, "admit", peer, "--key=cluster.key", "--days=1", f"--out={name}.cert")
+
+    def add(self, release: Release, deploy: int) -> None:
+        """Starts a node, and waits until it is ready."""
+        self.started += 1
+        name, address, probes = f"node-{self.started}", f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
+        self.admit(name)
+        flags = [f"--key={name}.key", f"--certificate={name}.cert", f"--listen={address}", "--cpus=4"]
+        flags += [f"--python={sys.executable}", *(f"--join={node.address}" for node in self.nodes)]
+        flags += [f"--serve=model.py:Model --listen {self.port} --arg deploy={deploy}", "--drain-timeout=60"]
+        variables = {**release.variables(), "MOBULA_NAME": name, "MOBULA_PROBES": probes, "MOBULA_LOG": "warn"}
+        variables["MOBULA_NODES"] = str(len(self.nodes) + 1)
+        process = subprocess.Popen([release.program, "node", *flags], cwd=self.folder, env=variables)
+        self.stack.callback(process.wait)
+        self.stack.callback(process.kill)
+        self.nodes.append(Node(name, address, process))
+        wait_until(f"{name} is ready", lambda: urlopen(f"http://{probes}/readyz").status == 200)
+
+    def drain_oldest(self) -> None:
+        process = self.nodes.pop(0).process
+        process.terminate()
+        expect("the status of a drained node", process.wait(2 * PATIENCE_S), 0)
+
+    def deployed(self) -> int:
+        with urlopen(f"http://127.0.0.1:{self.port}/deploy", b"{}", timeout=PATIENCE_S) as answer:
+            return int(json.load(answer))
+
+    def await_deploy(self, number: int) -> None:
+        wait_until(f"deploy {number} is applied", lambda: self.deployed() == number)
+
+    def check(self, releases: list[Release]) -> None:
+        self.deployed()
+        for release in releases:
+            self.count += 1
+            words = ["-c", COUNT, self.nodes[-1].address, str(self.count)]
+            count = self.run(release, *words, program=Path(sys.executable))
+            expect(f"the count in {release.name}", count, str(self.count))
+            for node in self.nodes:
+                flags = ["--key=client.key", "--certificate=client.cert", f"--address={node.address}"]
+                output = self.run(release, "submit", *flags, f"--label=node={node.name}", "echo", "done")
+                expect(f"a job of {release.name} on {node.name}", output, "done")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("program", type=Path, help="the program `mobula`, as `tests/run features` builds it")
+    old, new = build_previous(), Release("the checkout", parser.parse_args().program.resolve(), ROOT / "python")
+    with ExitStack() as stack:
+        cluster = Cluster(stack, old)
+        for _ in range(NODES):
+            cluster.add(old, 0)
+        cluster.check([old, new])
+        for deploy, release in enumerate([new, new, old], 1):
+            for _ in range(NODES):
+                cluster.add(release, deploy)
+                cluster.check([old, new])
+                cluster.drain_oldest()
+            cluster.await_deploy(deploy)
+            cluster.check([old, new])
+            print(f"ok: all nodes replaced by {release.name}; the service, the actor and jobs continue", flush=True)
+
+
+def build_previous() -> Release:
+    """Builds the command under another name, so that it shares the libraries of the checkout."""
+    folder, name = TARGET / "upgrade" / f"command-{PREVIOUS}", f"mobula-{PREVIOUS}"
+    if not folder.exists():
+        folder.mkdir(parents=True)
+        archive = subprocess.check_output(["git", "archive", PREVIOUS], cwd=ROOT)
+        subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
+        manifest = folder / "Cargo.toml"
+        manifest.write_text(manifest.read_text().replace('[[bin]]\nname = "mobula"', f'[[bin]]\nname = "{name}"'))
+    cargo = [os.environ.get("CARGO", "cargo"), "build", "--locked", f"--target-dir={TARGET}", f"--bin={name}"]
+    subprocess.run([*cargo, "--features=cli,operate,serve,tasks"], cwd=folder, check=True)
+    return Release(PREVIOUS, TARGET / "debug" / name, folder / "python")
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return int(free.getsockname()[1])
+
+
+def expect(what: str, found: object, expected: object) -> None:
+    if found != expected:
+        raise SystemExit(f"FAILED: {what} is {found!r} instead of {expected!r}")
+
+
+def wait_until(what: str, holds: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + 2 * PATIENCE_S
+    while time.monotonic() < deadline:
+        with suppress(OSError):
+            if holds():
+                return
+        time.sleep(0.1)
+    raise SystemExit(f"FAILED: waited in vain until {what}")
+
+
+if __name__ == "__main__":
+    main()
