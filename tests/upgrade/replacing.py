@@ -81,7 +81,9 @@ class Cluster:
     def run(self, release: Release, *words: str, program: Path | None = None) -> str:
         command = [str(program or release.program), *words]
         variables = release.variables()
-        return subprocess.check_output(command, cwd=self.folder, env=variables, text=True, timeout=120).strip()
+        return subprocess.check_output(
+            command, cwd=self.folder, env=variables, text=True, timeout=120
+        ).strip()
 
     def admit(self, name: str) -> None:
         peer = self.run(self.release, "keygen", f"{name}.key")
@@ -95,7 +97,12 @@ class Cluster:
         flags = [f"--key={name}.key", f"--certificate={name}.cert", f"--listen={address}", "--cpus=4"]
         flags += [f"--python={sys.executable}", *(f"--join={node.address}" for node in self.nodes)]
         flags += [f"--serve=model.py:Model --listen {self.port} --arg deploy={deploy}", "--drain-timeout=60"]
-        variables = {**release.variables(), "MOBULA_NAME": name, "MOBULA_PROBES": probes, "MOBULA_LOG": "warn"}
+        variables = {
+            **release.variables(),
+            "MOBULA_NAME": name,
+            "MOBULA_PROBES": probes,
+            "MOBULA_LOG": "warn",
+        }
         variables["MOBULA_NODES"] = str(len(self.nodes) + 1)
         process = subprocess.Popen([release.program, "node", *flags], cwd=self.folder, env=variables)
         self.stack.callback(process.wait)
@@ -131,7 +138,10 @@ class Cluster:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", type=Path, help="the program `mobula`, as `tests/run features` builds it")
-    old, new = build_previous(), Release("the checkout", parser.parse_args().program.resolve(), ROOT / "python")
+    old, new = (
+        build_previous(),
+        Release("the checkout", parser.parse_args().program.resolve(), ROOT / "python"),
+    )
     with ExitStack() as stack:
         cluster = Cluster(stack, old)
         for _ in range(NODES):
@@ -144,7 +154,10 @@ def main() -> None:
                 cluster.drain_oldest()
             cluster.await_deploy(deploy)
             cluster.check([old, new])
-            print(f"ok: all nodes replaced by {release.name}; the service, the actor and jobs continue", flush=True)
+            print(
+                f"ok: all nodes replaced by {release.name}; the service, the actor and jobs continue",
+                flush=True,
+            )
 
 
 def build_previous() -> Release:
@@ -155,7 +168,9 @@ def build_previous() -> Release:
         archive = subprocess.check_output(["git", "archive", PREVIOUS], cwd=ROOT)
         subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
         manifest = folder / "Cargo.toml"
-        manifest.write_text(manifest.read_text().replace('[[bin]]\nname = "mobula"', f'[[bin]]\nname = "{name}"'))
+        manifest.write_text(
+            manifest.read_text().replace('[[bin]]\nname = "mobula"', f'[[bin]]\nname = "{name}"')
+        )
     cargo = [os.environ.get("CARGO", "cargo"), "build", "--locked", f"--target-dir={TARGET}", f"--bin={name}"]
     subprocess.run([*cargo, "--features=cli,operate,serve,tasks"], cwd=folder, check=True)
     return Release(PREVIOUS, TARGET / "debug" / name, folder / "python")

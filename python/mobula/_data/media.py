@@ -20,6 +20,10 @@ except ModuleNotFoundError as error:
 
 # Playlists, which could name other files or addresses, are not among these.
 FORMATS = "aac,aiff,amr,asf,avi,flac,flv,matroska,mov,mp3,mpeg,mpegts,ogg,wav"
+# Before version 19, PyAV refuses a file with a tag that is not UTF-8. Since then, it has no such option.
+LENIENT_TAGS: dict[str, Any] = (
+    {"metadata_errors": "replace"} if int(av.__version__.split(".")[0]) < 19 else {}
+)
 # Times in files are rounded.
 TOLERANCE_S = 1e-6
 
@@ -53,7 +57,7 @@ def video(every: float, size: tuple[int, int] | None, bytes_max: int) -> Any:
 
 
 def _open(file: bytes) -> Any:
-    return av.open(io.BytesIO(file), options={"format_whitelist": FORMATS}, metadata_errors="replace")
+    return av.open(io.BytesIO(file), options={"format_whitelist": FORMATS}, **LENIENT_TAGS)
 
 
 def _samples(file: bytes, rate: int) -> Iterator[Any]:

@@ -197,6 +197,9 @@ class Media(TestCase):
         with wave.open(str(self.folder / "a.WAV"), "wb") as file:
             file.setparams((2, 2, 44_100, 0, "NONE", ""))
             file.writeframes(np.tile(np.array([16_384, 0], "<i2"), 44_100).tobytes())
+        plain = (self.folder / "a.WAV").read_bytes()
+        title = b"LIST\x12\0\0\0INFOINAM\x06\0\0\0" + "Grüße\0".encode("latin-1")
+        (self.folder / "a.WAV").write_bytes(plain[:36] + title + plain[36:])
         (self.folder / "b.mp3").write_text("#EXTM3U\n#EXTINF:1,\na.WAV\n")
         clips = mobula.read_audio(self.folder, rate=8_000)
         self.assertEqual(clips.count(), 2)
