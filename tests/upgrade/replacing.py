@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Replaces the nodes of `mobula node` one at a time, from the previous release to the checkout and back.
 
-Meanwhile a declared service answers and follows its declaration, a detached actor keeps its large state, and the
-`mobula submit` of either release runs jobs. Run it with the Python of `target/venv`. All nodes listen on loopback.
+Meanwhile a declared service answers and follows its declaration, a detached actor keeps its large state,
+and the `mobula submit` of either release runs jobs. Run it with the Python of `target/venv`. All nodes
+listen on loopback.
 """
 
 from __future__ import annotations
