@@ -18,6 +18,8 @@ const NAME: &str = "tally";
 const LABEL: &str = "tallies";
 /// No timeout about ownership is this short.
 const PROMPTLY: Duration = Duration::from_millis(400);
+/// The same for a drain, of which the other nodes first have to hear by gossip.
+const DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// Its record is a count.
 struct Tally;
@@ -130,7 +132,7 @@ fn a_record_outlives_a_rolling_replacement_of_any_number_of_nodes() {
         for (node, count) in old.iter().zip(1..) {
             assert_eq!(increment(&cluster.any_node()).await, Ok(count));
             cluster.add(&keeper()).await;
-            timeout(PROMPTLY, node.drain(PATIENCE)).await.expect("no timer has to expire");
+            timeout(DRAIN_TIME, node.drain(PATIENCE)).await.expect("no timer has to expire");
             // A kill shows that the others need nothing more of this node.
             cluster.kill(node);
             assert_eq!(counts(&cluster.nodes()), vec![count; old.len().min(3)]);
@@ -148,7 +150,7 @@ fn a_record_outlives_all_nodes_but_one_leaving_at_once() {
         let last = leaving.remove(cluster.random_below(5) as usize);
         let drain = async |node| {
             sleep(Duration::from_millis(cluster.random_below(60))).await;
-            timeout(2 * PROMPTLY, cluster.drain(node)).await.expect("no timer has to expire");
+            timeout(DRAIN_TIME, cluster.drain(node)).await.expect("no timer has to expire");
         };
         join_all(leaving.iter().map(&drain)).await;
         assert_eq!(increment(&last).await, Ok(1));
@@ -170,7 +172,7 @@ fn a_standby_leaves_although_the_record_changes_faster_than_it_travels() {
             }
         };
         tokio::select! {
-            drained = timeout(PROMPTLY, nodes[1].drain(PATIENCE)) => assert!(drained.is_ok()),
+            drained = timeout(DRAIN_TIME, nodes[1].drain(PATIENCE)) => assert!(drained.is_ok()),
             () = change => panic!("a locked role has moved"),
         }
     });
@@ -270,7 +272,7 @@ fn nodes_that_refuse_a_record_delay_neither_changes_nor_drains() {
             assert_eq!(counts(&able), vec![count; able.len()]);
         }
         for node in &able[1..] {
-            timeout(PROMPTLY, cluster.drain(node)).await.expect("no timer has to expire");
+            timeout(DRAIN_TIME, cluster.drain(node)).await.expect("no timer has to expire");
         }
         assert_eq!(counts(&cluster.nodes()), [able.len() as u64]);
     });

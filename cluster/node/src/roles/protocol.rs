@@ -119,6 +119,9 @@ impl<D: Duty> Role<D> {
             return;
         };
         let version = tenure.version;
+        if self.version().is_none() && !self.is_still_held(from, version).await {
+            return self.update(|state| state.drop_up_to(version));
+        }
         let record = match D::receive(node, from, record, self.read(Clone::clone)).await {
             Ok(record) => record,
             Err(fault) => return reply.send(Err(Refusal::Failed(fault.to_string()))),
@@ -135,6 +138,15 @@ impl<D: Duty> Role<D> {
         });
         if let Some(stored) = stored.flatten() {
             reply.send(stored);
+        }
+    }
+
+    /// A node without a copy cannot tell whether a later holder has retired it while the record was on its way (RL-3).
+    async fn is_still_held(&self, holder: NodeId, version: Version) -> bool {
+        match self.ask(holder, |reply| RoleRequest::Survey(None, reply)).await {
+            Ok(tenure) => tenure.flatten().is_some_and(|it| it.version.is_same_term(version)),
+            // This node may not ask, which leaves it nothing better than to believe the record.
+            Err(_) => true,
         }
     }
 
