@@ -165,10 +165,12 @@ impl Membership {
         self.has_joined.load(Ordering::SeqCst)
     }
 
-    /// Whether this node was told to join others, and has no living one among its members.
+    /// Whether this node was told to join others, and has not met them. Only a seed with a key is known to have left.
     pub(crate) fn awaits_seeds(&self) -> bool {
         let driven = self.driven();
-        !driven.seeds.is_empty() && driven.gossip.members().all(|member| member.state.is_gone())
+        let is_alone = driven.gossip.members().all(|member| member.state.is_gone());
+        (is_alone && !driven.seeds.unnamed.is_empty())
+            || driven.seeds.keyed.iter().any(|(key, _)| driven.gossip.member(*key).is_none())
     }
 
     /// Returns a living member that is one of the seeds.
