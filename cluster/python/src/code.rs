@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::environment::{Environment, Installed, fetch};
 use crate::extension::Python;
 use crate::process::launch::Launch;
+use crate::process::memory_guard::admit_replica;
 
 /// The purpose of the code travels among its variables, which nodes of all releases pass on.
 const SERVICE_VARIABLE: &str = "MOBULA_SERVICE";
@@ -95,7 +96,8 @@ impl PythonCode {
     /// Installs the environment, and returns the program `python -m MODULE PICKLE` with its files.
     ///
     /// # Errors
-    /// Fails if the code cannot be fetched, or its environment cannot be installed.
+    /// Fails if the code cannot be fetched, if its environment cannot be installed, or if it is a replica for which
+    /// the node has too little memory.
     pub async fn program(&self, node: &Node, module: &str) -> Result<(Program, CodeFiles), Fault> {
         let installed = self.environment.install(node, None).await?;
         let interpreter =
@@ -103,6 +105,9 @@ impl PythonCode {
         let folder = private_folder("mobula-code-")?;
         let file = folder.path().join("pickle");
         let (work, owner) = purpose_of(&installed);
+        if work == Work::Replica {
+            admit_replica(node, &owner, self.pickle.id())?;
+        }
         let mut launch = Launch::new(interpreter, module, work, owner).arg(&file);
         if let Some(threads) = self.threads {
             launch = launch.threads(threads as usize);

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
 use mobula_actors::id::NodeId;
+use mobula_actors::observe::Counter;
 use mobula_actors::{Fault, protocol};
 use mobula_net::Verb;
 use mobula_node::{Extension, NodeBuilder, StatusTable, WeakNode, extension};
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 
 use crate::environment::Environment;
-use crate::process::memory_guard::MemoryGuard;
+use crate::process::memory_guard::{KILLS_METRIC, MemoryGuard};
 use crate::process::report::{self, Gauges};
 
 /// The extension of a node that runs Python. It has the interpreter and what jobs pass on to their tasks,
@@ -108,15 +109,19 @@ impl Extension for Python {
     }
 
     async fn tables(&self) -> Vec<StatusTable> {
-        let Some(roster) = self.roster.get().filter(|roster| !roster.is_empty()).cloned() else {
-            return Vec::new();
-        };
-        Vec::from_iter(tokio::task::spawn_blocking(move || report::table(roster.census())).await)
+        let mut tables = Vec::from_iter(self.guard.lock().as_ref().and_then(MemoryGuard::table));
+        if let Some(roster) = self.roster.get().filter(|roster| !roster.is_empty()).cloned() {
+            tables
+                .extend(tokio::task::spawn_blocking(move || report::table(roster.census())).await);
+        }
+        tables
     }
 
     fn report_metrics(&self) {
         if let Some(roster) = self.roster.get() {
             self.gauges.lock().report(roster.census());
+            // An alert sees the first kill only if the counter existed before.
+            Counter::of(KILLS_METRIC, &[]).increment(0);
         }
     }
 

@@ -5,16 +5,24 @@ use std::time::Duration;
 
 use mobula_actors::Engine;
 use mobula_actors::carrier::Carrier;
+use mobula_actors::demand::Demand;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::Hosted;
 use mobula_net::Verb;
 
 use crate::builder::{NodeBuilder, Prepare};
 use crate::hosting::exclusive::OwnershipAuthority;
-use crate::{Member, Node};
+use crate::observe::status::StatusQuery;
+use crate::placing::growth;
+use crate::{Member, Node, Standing, TreeLine};
 
 /// How long a starting node waits for the records of the other members.
 const RECORDS_WITHIN: Duration = Duration::from_secs(3);
+
+/// Part of the error of a start that a node has refused for lack of memory. Such errors travel as text.
+pub const REFUSED_FOR_MEMORY: &str = "has too little free memory";
+/// Part of the error of a process that its node has ended for lack of memory.
+pub const ENDED_FOR_MEMORY: &str = "was running out of memory";
 
 /// Runs `preparation` before the network of the node starts.
 pub fn prepare(mut builder: NodeBuilder, preparation: impl Prepare) -> NodeBuilder {
@@ -38,6 +46,27 @@ pub fn carrier(node: &Node) -> Option<Arc<dyn Carrier>> {
 #[must_use]
 pub fn has_died(node: &Node, member: NodeId) -> bool {
     node.cluster().is_some_and(|cluster| cluster.peers.membership.has_died(member))
+}
+
+/// Returns whether a member, or a node that an autoscaler can add, has the labels and the size for a demand.
+#[must_use]
+pub fn could_hold(node: &Node, demand: &Demand) -> bool {
+    node.statuses().iter().filter(|member| member.standing != Standing::Gone).any(|member| {
+        let is_labelled = demand.required_labels.iter().all(|it| member.labels.contains(it));
+        (is_labelled && member.total.fits(demand))
+            || member.labels.iter().any(|label| growth::holds(label, demand) == Some(true))
+    })
+}
+
+/// Gives a running node a further label.
+pub fn add_label(node: &Node, label: String) {
+    node.cluster().into_iter().for_each(|cluster| cluster.hosting.add_label(label.clone()));
+}
+
+/// Returns the supervision trees that a member has started, or `None` if it does not tell.
+pub async fn trees_of(node: &Node, member: NodeId) -> Option<Vec<TreeLine>> {
+    let status = node.cluster()?.peers.module::<StatusQuery>(member)?;
+    status.call(|lines| StatusQuery::Trees { lines }).await.ok()
 }
 
 /// Returns whether a member has the right `code`, or `None` if there is no connection that could tell.

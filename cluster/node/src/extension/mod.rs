@@ -25,9 +25,9 @@ use mobula_actors::{ActorRef, Fault, Protocol};
 use mobula_net::Verb;
 
 pub use self::internals::{
-    args_for_all, carrier, code_right, engine, fenced, gone, has_died, hosted,
-    is_of_previous_release, joined, lacks_right, lend_cores, prepare, reaches_majority,
-    reclaim_cores, set_authority, started,
+    ENDED_FOR_MEMORY, REFUSED_FOR_MEMORY, add_label, args_for_all, carrier, code_right, could_hold,
+    engine, fenced, gone, has_died, hosted, is_of_previous_release, joined, lacks_right,
+    lend_cores, prepare, reaches_majority, reclaim_cores, set_authority, started, trees_of,
 };
 pub(crate) use self::running::Extensions;
 #[doc(hidden)]

@@ -60,7 +60,7 @@ impl Hosting {
         kind: &str,
         demand: &Demand,
     ) -> Result<Verdict, Unreserved> {
-        let fits = check(kind, demand, &self.kind_names, &self.labels);
+        let fits = check(kind, demand, &self.kind_names, &self.labels.lock());
         fits.map_err(|unfit| Unreserved::Unfit(unfit.to_string()))?;
         if self.lacks_authority_for(demand) {
             return Err(Unreserved::Unfit("the node cannot get a lease".into()));
@@ -121,6 +121,14 @@ impl Hosting {
         changed
     }
 
+    /// Adds a label that was not known when the node started.
+    pub(crate) fn add_label(&self, label: String) {
+        self.labels.lock().push(label);
+        // A concurrent call of `publish` must not have the last word.
+        self.books().version += 1;
+        self.publish();
+    }
+
     /// Publishes the figures of this node to the other nodes.
     pub(crate) fn publish(&self) {
         let address = self.address.get().cloned().unwrap_or_default();
@@ -130,7 +138,7 @@ impl Hosting {
                 let ledger = &books.ledger;
                 (books.version, figures(ledger.total(), ledger.free(), ledger.tags()))
             };
-            let (kinds, labels) = (self.kind_names.clone(), self.labels.clone());
+            let (kinds, labels) = (self.kind_names.clone(), self.labels.lock().clone());
             let draining = self.draining.load(Ordering::SeqCst);
             let record = Record { kinds, labels, address: address.clone(), draining, ..figures };
             self.peers.gossip(Input::LocalRecord(record));

@@ -65,7 +65,7 @@ pub(crate) struct Hosting {
     forwarding: Forwarding,
     pub(crate) kinds: HashMap<&'static str, Hosted>,
     kind_names: Vec<String>,
-    labels: Vec<String>,
+    labels: Mutex<Vec<String>>,
     address: OnceLock<String>,
     /// No more actors start here, and children that would be started again are placed on other
     /// nodes.
@@ -122,7 +122,7 @@ impl Hosting {
             kind_names,
             books: Mutex::new(Books::new(total)),
             running: Mutex::default(),
-            labels,
+            labels: Mutex::new(labels),
             kinds,
             address: OnceLock::new(),
             draining: AtomicBool::new(false),

@@ -29,7 +29,7 @@ pub(crate) fn label(capacity: &Capacity, labels: &[String]) -> String {
 }
 
 /// Returns `None` for any other label.
-fn holds(label: &str, demand: &Demand) -> Option<bool> {
+pub(crate) fn holds(label: &str, demand: &Demand) -> Option<bool> {
     let mut parts = label.strip_prefix(PREFIX)?.split(',');
     let (cpu_milli, memory_bytes) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
     // The memory of a GPU is not known before its node runs.

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::frames::{SAVE, START};
 use super::program::Program;
+use super::roster::Roster;
 use super::session::{Session, program_for, serve_store};
 use super::visible::seen;
 use super::watchdog::Stage;
@@ -108,6 +109,7 @@ impl<M: Protocol, A: Wire> Actor for Process<M, A> {
         let store = serve_store(ctx).await?;
         process.begin(&program, kind, args.as_ref(), store, ctx)?;
         process.session.reaches(|stage| matches!(stage, Stage::Ready), ctx).await?;
+        ctx.engine().attached::<Roster>().note_ready(process.session.pid);
         Ok(process)
     }
 

@@ -5,6 +5,7 @@ use std::io;
 use mobula_actors::id::ActorId;
 use rustix::process::Pid;
 use tokio::net::unix::pipe;
+use tracing::Level;
 
 /// The longest line of a child's output; a longer one is cut.
 const LINE_BYTES_MAX: usize = 8 << 10;
@@ -15,6 +16,12 @@ const NO_MEMORY: &[u8] = b"memory allocation of ";
 /// A process that works for several owners writes this, a name and a zero byte before what it prints; see
 /// `python/mobula/_process/owner.py`.
 const OWNER_MARK: &str = "\0mobula owner ";
+
+/// A record of Python's `logging` begins with this and its level, and has zero bytes in place of line breaks; see
+/// `python/mobula/_process/log.py`.
+const RECORD_MARK: &str = "\0mobula record ";
+/// The longest such record.
+const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// What is known of a process by what it printed.
 #[derive(Debug, Default)]
@@ -37,10 +44,15 @@ pub(super) async fn log_lines(
         printed.no_memory |= line.starts_with(NO_MEMORY);
         let line = String::from_utf8_lossy(line);
         let (marked, line) = without_marks(&line);
-        let (owner, line) = (marked.or(owner.as_deref()), line.trim_end());
-        tracing::info!(target: "mobula::process", actor, owner, pid = pid.as_raw_nonzero(), "{line}");
-        if !line.is_empty() {
-            line.clone_into(&mut printed.last_line);
+        let (level, text) = level_and_text(line.trim_end());
+        let (owner, pid) = (marked.or(owner.as_deref()), pid.as_raw_nonzero());
+        match level {
+            Level::ERROR => tracing::error!(target: "mobula::process", actor, owner, pid, "{text}"),
+            Level::WARN => tracing::warn!(target: "mobula::process", actor, owner, pid, "{text}"),
+            _ => tracing::info!(target: "mobula::process", actor, owner, pid, "{text}"),
+        }
+        if let Some(last) = text.lines().last() {
+            last.clone_into(&mut printed.last_line);
         }
     };
     let mut lines = Lines::default();
@@ -69,6 +81,19 @@ fn without_marks(line: &str) -> (Option<&str>, String) {
     (owner, text)
 }
 
+/// A line that is no record has the level INFO.
+fn level_and_text(line: &str) -> (Level, String) {
+    let Some((before, record)) = line.split_once(RECORD_MARK) else {
+        return (Level::INFO, line.to_owned());
+    };
+    let level = match record.chars().next() {
+        Some('1') => Level::ERROR,
+        Some('2') => Level::WARN,
+        _ => Level::INFO,
+    };
+    (level, before.to_owned() + &record.get(1..).unwrap_or_default().replace('\0', "\n"))
+}
+
 /// The line that has begun.
 #[derive(Default)]
 struct Lines(Vec<u8>);
@@ -77,7 +102,9 @@ impl Lines {
     fn split(&mut self, bytes: &[u8], log: &mut impl FnMut(&[u8])) {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.0.extend_from_slice(part);
-            if part.ends_with(b"\n") || self.0.len() >= LINE_BYTES_MAX {
+            let is_record = self.0.starts_with(RECORD_MARK.as_bytes());
+            let bytes_max = if is_record { RECORD_BYTES_MAX } else { LINE_BYTES_MAX };
+            if part.ends_with(b"\n") || self.0.len() >= bytes_max {
                 self.rest(log);
             }
         }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
@@ -106,6 +107,10 @@ pub struct Candidate {
     pub purpose: Purpose,
     /// The memory that its end would free, at most.
     pub private_bytes: u64,
+    /// How much of that it has taken since a replica last became ready on this node, when everything still fitted.
+    pub grown_bytes: u64,
+    /// Whether it is a replica that has not become ready yet.
+    pub is_loading: bool,
 }
 
 struct Entry {
@@ -116,6 +121,9 @@ struct Entry {
     verdict: Mutex<Option<String>>,
     /// Its processor time at the previous census.
     previous: Mutex<(Instant, Duration)>,
+    is_ready: AtomicBool,
+    /// Its private memory when a replica last became ready.
+    settled_bytes: AtomicU64,
 }
 
 impl Roster {
@@ -132,7 +140,9 @@ impl Roster {
         }
         let previous = Mutex::new((Instant::now(), Duration::ZERO));
         let purpose = Mutex::new(purpose);
-        let entry = Arc::new(Entry { pid, kill, purpose, verdict: Mutex::default(), previous });
+        let (verdict, is_ready, settled_bytes) = Default::default();
+        let entry =
+            Arc::new(Entry { pid, kill, purpose, verdict, previous, is_ready, settled_bytes });
         self.entries.lock().insert(pid, entry.clone());
         self.listed.notify_one();
         Listing { roster: self, entry, has_crashed: false }
@@ -170,11 +180,30 @@ impl Roster {
         let usage = usage::sample();
         let describe = |entry: &Arc<Entry>| {
             let purpose = entry.purpose.lock().clone()?;
-            let family = usage.with_descendants(entry.pid.cast_signed());
-            let private_bytes = family.into_iter().filter_map(|pid| usage.private_bytes(pid)).sum();
-            Some(Candidate { pid: entry.pid, purpose, private_bytes })
+            let private_bytes = entry.private_bytes(&*usage);
+            let settled_bytes = entry.settled_bytes.load(Ordering::Relaxed);
+            Some(Candidate {
+                pid: entry.pid,
+                is_loading: purpose.work == Work::Replica
+                    && !entry.is_ready.load(Ordering::Relaxed),
+                purpose,
+                private_bytes,
+                grown_bytes: private_bytes.saturating_sub(settled_bytes),
+            })
         };
         self.entries().iter().filter_map(describe).collect()
+    }
+
+    /// Records that a process has finished its start. If it is a replica, the growth of all processes counts from now.
+    pub fn note_ready(&self, pid: u32) {
+        let Some(ready) = self.entries.lock().get(&pid).cloned() else { return };
+        if ready.purpose.lock().as_ref().is_some_and(|purpose| purpose.work == Work::Replica) {
+            let usage = usage::sample();
+            for entry in self.entries() {
+                entry.settled_bytes.store(entry.private_bytes(&*usage), Ordering::Relaxed);
+            }
+        }
+        ready.is_ready.store(true, Ordering::Relaxed);
     }
 
     /// Kills a process for lack of memory. `verdict` continues a sentence about it (UV-1).
@@ -234,6 +263,11 @@ impl Listing {
 }
 
 impl Entry {
+    fn private_bytes(&self, usage: &dyn Usage) -> u64 {
+        let family = usage.with_descendants(self.pid.cast_signed());
+        family.into_iter().filter_map(|pid| usage.private_bytes(pid)).sum()
+    }
+
     fn measure(&self, usage: &dyn Usage) -> Measured {
         let family = usage.with_descendants(self.pid.cast_signed());
         let memory_bytes = family.iter().filter_map(|pid| usage.share_bytes(*pid)).sum();

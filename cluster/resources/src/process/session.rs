@@ -33,6 +33,8 @@ pub(super) struct Session {
     pub(super) link: Arc<Link>,
     pub(super) carrier: Arc<dyn Carrier>,
     pub(super) stage: watch::Receiver<Stage>,
+    /// The id of the process.
+    pub(super) pid: u32,
     /// Dropping this also ends the actor in its process.
     _run: oneshot::Sender<Infallible>,
     _needs: Option<Needs>,
@@ -97,7 +99,7 @@ impl Session {
             let references = References::of_node(ctx.me());
             let link = Link::new(ctx.engine().clone(), references, Hello::new(CREDIT));
             let (told, stage) = watch::channel(Stage::Connecting);
-            let (here, run) = oneshot::channel();
+            let ((here, run), pid) = (oneshot::channel(), worker.pid);
             let watchdog = Watchdog {
                 actor: id,
                 program: program.clone(),
@@ -111,7 +113,7 @@ impl Session {
             let watching = ctx.engine().runtime().spawn_boxed(watchdog.run(socket));
             ctx.outlast(watching);
             let carrier: Arc<dyn Carrier> = link.clone();
-            let mut session = Self { link, carrier, stage, _run: here, _needs: needs };
+            let mut session = Self { link, carrier, stage, pid, _run: here, _needs: needs };
             session.reaches(|stage| !matches!(stage, Stage::Connecting), ctx).await?;
             Ok(session)
         })

@@ -82,6 +82,7 @@ impl Workers {
 
 /// A child process.
 pub(super) struct Worker {
+    pub(super) pid: u32,
     group: Arc<Group>,
     members: Mutex<Members>,
     /// How a shared process gets the sockets of its members.
@@ -122,8 +123,9 @@ impl Worker {
         let output = tokio::spawn(log_lines(output, actor, program.owner(), launched.pid));
         let mut process = ChildProcess::new(launched);
         process.enlist(engine.attached(), program.purpose.clone());
-        let (group, members) = (process.group().0, Mutex::default());
-        let worker = Arc::new(Self { group, members, member_sockets: Outbox::default(), finished });
+        let (pid, group, members) = (process.id(), process.group().0, Mutex::default());
+        let worker =
+            Arc::new(Self { pid, group, members, member_sockets: Outbox::default(), finished });
         tokio::spawn(worker.clone().run(process, output, member_sockets, gone));
         worker
     }
