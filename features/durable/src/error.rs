@@ -31,6 +31,15 @@ pub enum JournalError {
     Invalid(String),
 }
 
+impl JournalError {
+    /// The end of the message if no server was there to accept a connection.
+    pub(crate) const OUTAGE: &str = " (the database of the journal is away)";
+
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self, Self::Store(message) if message.ends_with(Self::OUTAGE))
+    }
+}
+
 pub(crate) type Result<T, E = JournalError> = std::result::Result<T, E>;
 
 /// Runs user code and turns a panic into its message.

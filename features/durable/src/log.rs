@@ -42,7 +42,7 @@ impl Log {
 
     /// Returns the error that holds up the journal of a node.
     pub fn problem(node: &WeakNode) -> Option<String> {
-        node.upgrade()?.extension::<Durable>()?.runtime()?.committer.health.problem()
+        node.upgrade()?.extension::<Durable>()?.problem()
     }
 
     /// Reads all records.

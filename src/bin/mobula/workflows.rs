@@ -89,7 +89,10 @@ impl WorkflowArgs {
         node: PythonNode,
         app: Option<python::LoadedApp>,
     ) -> Result<PythonNode, Fault> {
-        let durable = self.durable(Journal::options(), app).await?;
+        // A script learns at once that its database is away, whereas a lasting node has other work to do.
+        let options =
+            if node.is_driver { Journal::options() } else { Journal::options().may_be_away() };
+        let durable = self.durable(options, app).await?;
         Ok(PythonNode { builder: node.builder.durable(durable), has_log: true, ..node })
     }
 

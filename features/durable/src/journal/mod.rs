@@ -9,7 +9,7 @@ use std::fmt;
 use std::fs::{File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 pub use open::JournalOptions;
@@ -34,7 +34,8 @@ pub(crate) const ONE_MORE_ATTEMPT: Millis = -1;
 pub struct Journal {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) sealer: Arc<Sealer>,
-    pub(crate) id: String,
+    /// Unknown until the database has answered for the first time.
+    pub(crate) id: Arc<OnceLock<String>>,
     /// The SQLite file, if there is one.
     pub(crate) file: Option<PathBuf>,
 }
@@ -112,6 +113,6 @@ async fn lock(path: &Path) -> io::Result<File> {
 
 impl fmt::Debug for Journal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Journal({})", self.id)
+        write!(f, "Journal({})", self.id.get().map_or("", String::as_str))
     }
 }

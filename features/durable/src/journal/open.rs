@@ -19,6 +19,7 @@ pub struct JournalOptions {
     key_file: Option<PathBuf>,
     root_certificates: Option<PathBuf>,
     must_exist: bool,
+    may_be_away: bool,
 }
 
 impl Journal {
@@ -65,6 +66,26 @@ impl Journal {
         let rows =
             self.store.read(sql!("SELECT value FROM mobula_meta WHERE name = $1", name)).await?;
         rows.first().map(|row| row.text(0).map(str::to_owned)).transpose()
+    }
+
+    /// Checks the database, creates the journal unless it `must_exist`, and learns its id.
+    pub(crate) async fn identify(&self, must_exist: bool) -> Result<()> {
+        self.store.check().await?;
+        if !self.store.has_tables().await? || self.meta("format").await?.is_none() {
+            if must_exist {
+                return Err(JournalError::Invalid("the database contains no journal".into()));
+            }
+            self.create().await?;
+        }
+        self.check().await?;
+        let mut id = self.meta("id").await?.unwrap_or_default();
+        // Two copies of a file have the same id, but are different journals.
+        let created = self.file.as_ref().and_then(|file| {
+            file.metadata().ok()?.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()
+        });
+        id.extend(created.map(|time| format!("-{:x}", time.as_nanos())));
+        self.id.get_or_init(|| id);
+        Ok(())
     }
 
     async fn create(&self) -> Result<()> {
@@ -127,6 +148,16 @@ impl JournalOptions {
         self
     }
 
+    /// Also succeeds if PostgreSQL cannot be reached, but not if it refuses. A node with such a journal starts, and runs
+    /// its entities and workflows once the database is back.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub fn may_be_away(mut self) -> Self {
+        self.may_be_away = true;
+        self
+    }
+
     /// Opens the journal at `location`, which is described at [`Journal::open`].
     ///
     /// # Errors
@@ -157,22 +188,11 @@ impl JournalOptions {
         file: Option<PathBuf>,
     ) -> BoxFuture<'_, Result<Journal>> {
         Box::pin(async move {
-            store.check().await?;
-            let mut journal = Journal { store, sealer: Arc::new(sealer), id: String::new(), file };
-            if !journal.store.has_tables().await? || journal.meta("format").await?.is_none() {
-                if self.must_exist {
-                    return Err(JournalError::Invalid("the database contains no journal".into()));
-                }
-                journal.create().await?;
+            let journal = Journal { store, sealer: Arc::new(sealer), id: Arc::default(), file };
+            match journal.identify(self.must_exist).await {
+                Err(error) if !(self.may_be_away && error.is_outage()) => Err(error),
+                _ => Ok(journal),
             }
-            journal.check().await?;
-            journal.id = journal.meta("id").await?.unwrap_or_default();
-            // Two copies of a file have the same id, but are different journals.
-            let created = journal.file.as_ref().and_then(|file| {
-                file.metadata().ok()?.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()
-            });
-            journal.id.extend(created.map(|time| format!("-{:x}", time.as_nanos())));
-            Ok(journal)
         })
     }
 

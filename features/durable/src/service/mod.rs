@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
 use mobula_actors::id::NodeId;
-use mobula_actors::observe::Gauge;
+use mobula_actors::observe::{Counter, Gauge};
 use mobula_actors::{Fault, SpawnBoxed, Wire};
 use mobula_keyed::sharding::{Directory, shard_of};
 use mobula_net::Verb;
@@ -45,6 +45,7 @@ use crate::sink::delivery::Sink;
 use crate::sink::{self, Effect};
 use crate::time::Clock;
 use crate::upkeep;
+use crate::workflow::execution::FAILED_METRIC;
 use crate::workflow::flow::Workflow;
 use crate::workflow::native::host_workflow;
 
@@ -62,6 +63,8 @@ pub struct Durable {
     witness_file: Option<PathBuf>,
     shows_values: bool,
     started: OnceLock<Started>,
+    /// Why it has not started, if the journal was away at the start of the node.
+    delay: parking_lot::Mutex<Option<String>>,
     /// `mobula check` asks for findings once for each version that runs.
     is_checked: AtomicBool,
 }
@@ -88,6 +91,7 @@ impl Durable {
             witness_file: None,
             shows_values: false,
             started: OnceLock::new(),
+            delay: parking_lot::Mutex::default(),
             is_checked: AtomicBool::new(false),
         }
     }
@@ -234,16 +238,22 @@ impl Durable {
         self.started.get().map(|started| started.runtime.clone())
     }
 
-    fn journal_label(&self) -> String {
-        format!("{JOURNAL_LABEL}{}", self.journal.id)
+    /// Returns the error that holds up the journal.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.snapshot().problem
+    }
+
+    /// Returns `None` until the database has answered.
+    fn journal_label(&self) -> Option<String> {
+        self.journal.id.get().map(|id| format!("{JOURNAL_LABEL}{id}"))
     }
 
     fn snapshot(&self) -> DurableStatus {
         let active = self.hosts.iter().map(|host| host.active() as u64).sum();
-        self.started
-            .get()
-            .map(|started| DurableStatus::of(&started.runtime, active))
-            .unwrap_or_default()
+        self.started.get().map_or_else(
+            || DurableStatus { problem: self.delay.lock().clone(), ..DurableStatus::default() },
+            |started| DurableStatus::of(&started.runtime, active),
+        )
     }
 
     fn wake(&self, actor: &Name) {
@@ -261,7 +271,7 @@ impl Durable {
 
 impl DurableBuilder for NodeBuilder {
     fn durable(self, durable: Durable) -> Self {
-        let builder = self.label(durable.journal_label());
+        let builder = durable.journal_label().into_iter().fold(self, Self::label);
         durable.hosts.iter().fold(builder, |builder, host| host.register(builder)).with(durable)
     }
 }
@@ -277,6 +287,12 @@ impl Extension for Durable {
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
         check_range("lease_duration", self.lease_duration, LEASE_DURATION_MIN, LEASE_DURATION)?;
         check_range("scan_interval", self.scan_interval, SCAN_INTERVAL_MIN, SCAN_INTERVAL)?;
+        if self.journal_label().is_none() {
+            mobula_node::extension::joined(&node.upgrade().ok_or(NoNode)?).await;
+            started::compare_with_others(self, node).await?;
+            Handle::current().spawn_boxed(started::when_available(node.clone()));
+            return Ok(());
+        }
         let node = node.upgrade().ok_or(NoNode)?;
         let started = Started::new(self, &node).await?;
         #[cfg(feature = "python")]
@@ -351,6 +367,8 @@ impl Extension for Durable {
             .set(f64::from(u8::from(status.problem.is_none())));
         let stuck = self.started.get().map_or(0, |started| started.stuck.load(Ordering::Relaxed));
         Gauge::of("mobula_durable_stuck", &[]).set(stuck as f64);
+        // An alert sees the first failure only if the counter existed before.
+        Counter::of(FAILED_METRIC, &[]).increment(0);
     }
 
     async fn drain(&self, _: Duration) {

@@ -3,20 +3,23 @@
 use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use futures::FutureExt;
 use mobula_actors::{Fault, SpawnBoxed};
 use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::Directory;
-use mobula_node::{Node, Standing, extension};
+use mobula_node::{Node, Standing, WeakNode, extension};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use super::Durable;
+use super::{Durable, NoNode};
 use crate::changes::Changes;
 use crate::context::Context;
+use crate::error::JournalError;
 use crate::exclusive::Authority;
 use crate::host::{Host, HostsByKind};
+use crate::inbox::{Asker, Question};
 use crate::projection::sweep::Sweeper;
 use crate::runtime::{Runtime, label};
 use crate::sink::KIND_PREFIX;
@@ -27,6 +30,10 @@ use crate::{host, upkeep, waker};
 
 /// The start of the label that names the journal of a node.
 pub(crate) const JOURNAL_LABEL: &str = "journal:";
+/// How long another node may take to show that it reaches the database.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between two attempts to reach a database that was away at the start.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Started {
     pub(super) runtime: Arc<Runtime>,
@@ -42,9 +49,9 @@ pub(super) struct Started {
 impl Started {
     pub(super) async fn new(durable: &Durable, node: &Node) -> Result<Self, Fault> {
         let (lock, witness) = prepare(durable).await?;
-        let label = durable.journal_label();
+        let label = durable.journal_label().unwrap_or_default();
         extension::joined(node).await;
-        check_journals(node, &label)?;
+        check_journals(node, &label, boot_of(node))?;
         let context = Context::new(Some(node), durable.states.clone());
         let mut runtime = Runtime::new(durable.journal.clone(), context, durable.clock);
         runtime.scan_interval = durable.scan_interval;
@@ -95,6 +102,58 @@ impl Started {
     }
 }
 
+/// Fails if other nodes can use the database, and this one cannot.
+///
+/// A node that alone cannot use it has a wrong setting, and would hold up its share of the workflows.
+pub(super) async fn compare_with_others(
+    durable: &Durable,
+    node: &WeakNode,
+) -> Result<(), JournalError> {
+    let (asker, question) = (Asker(node.clone()), Question::HasKind(String::new()));
+    let asked = tokio::time::timeout(QUESTION_TIMEOUT, asker.ask::<bool>(&question)).await;
+    match asked {
+        // The database may have returned just now.
+        Ok(Ok(_)) => durable.journal.identify(false).await,
+        _ => Ok(()),
+    }
+}
+
+/// Starts the service of a node that has started while the database was away.
+pub(super) async fn when_available(weak: WeakNode) {
+    let Some(started) = weak.upgrade().map(|node| extension::started(&node)) else { return };
+    started.await;
+    let mut has_label = false;
+    while let Some(durable) = weak.upgrade().and_then(|node| node.extension::<Durable>()) {
+        let start = async {
+            durable.journal.identify(false).await?;
+            let node = weak.upgrade().ok_or(NoNode)?;
+            let label = durable.journal_label().unwrap_or_default();
+            // The label of another journal would stop the nodes that are younger than this one.
+            check_journals(&node, &label, u64::MAX)?;
+            if !std::mem::replace(&mut has_label, true) {
+                extension::add_label(&node, label);
+            }
+            Started::new(&durable, &node).await
+        };
+        let problem = match start.await {
+            Ok(started) => {
+                durable.started.get_or_init(|| started);
+                return tracing::info!(target: "mobula::durable", "the journal is available");
+            }
+            Err::<_, Fault>(problem) => problem.to_string(),
+        };
+        if durable.delay.lock().replace(problem.clone()).as_ref() != Some(&problem) {
+            tracing::error!(target: "mobula::durable", problem, "entities, workflows and streams wait for the journal");
+        }
+        if let Err(error) = compare_with_others(&durable, &weak).await {
+            tracing::error!(target: "mobula::durable", %error, "this node stops, because only the others can use the journal");
+            return weak.upgrade().iter().for_each(|node| _ = node.request_shutdown());
+        }
+        drop(durable);
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
 /// Locks, migrates and checks the journal.
 async fn prepare(
     Durable { journal, witness_file, hosts, .. }: &Durable,
@@ -126,7 +185,9 @@ struct Guard {
 
 impl Guard {
     async fn hold(self, directory: Arc<Directory>) {
-        while let Some(checked) = directory.node().map(|node| check_journals(&node, &self.label)) {
+        while let Some(checked) =
+            directory.node().map(|node| check_journals(&node, &self.label, boot_of(&node)))
+        {
             if let Err(fault) = checked {
                 tracing::error!(target: "mobula::durable", %fault, "this node stops running entities and workflows");
                 break;
@@ -137,9 +198,8 @@ impl Guard {
     }
 }
 
-/// Keys would be spread over different databases if nodes disagreed. The older node prevails.
-fn check_journals(node: &Node, own: &str) -> Result<(), Fault> {
-    let boot = node.id().map_or(0, |id| id.boot);
+/// Keys would be spread over different databases if nodes disagreed. The nodes that started up to `boot` prevail.
+fn check_journals(node: &Node, own: &str, boot: u64) -> Result<(), Fault> {
     let is_foreign = |label: &String| label.starts_with(JOURNAL_LABEL) && label != own;
     let mut older = node
         .members()
@@ -152,4 +212,8 @@ fn check_journals(node: &Node, own: &str) -> Result<(), Fault> {
         ))),
         None => Ok(()),
     }
+}
+
+fn boot_of(node: &Node) -> u64 {
+    node.id().map_or(0, |id| id.boot)
 }

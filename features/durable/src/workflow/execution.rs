@@ -15,6 +15,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mobula_actors::observe::Counter;
 use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde_bytes::ByteBuf;
@@ -32,6 +33,9 @@ use crate::runtime::Runtime;
 use crate::status::{Condition, REFUSED_SIGNAL, Status};
 use crate::store::Statement;
 use crate::time::{Millis, millis};
+
+/// Counts the workflows that have ended with an error.
+pub(crate) const FAILED_METRIC: &str = "mobula_durable_workflows_failed_total";
 
 pub(super) struct Execution {
     pub(super) runtime: Arc<Runtime>,
@@ -393,6 +397,9 @@ impl Execution {
                 exception,
             };
             state.outgoing.push((parent, ended));
+        }
+        if result.as_ref().is_err_and(|error| *error != StepError::Cancelled) {
+            Counter::of(FAILED_METRIC, &[]).increment(1);
         }
         state.record(Entry::Ended { result, at });
     }

@@ -12,7 +12,7 @@ pub(crate) mod children;
 pub(crate) mod client;
 pub(crate) mod driver;
 mod entities;
-mod execution;
+pub(crate) mod execution;
 pub(crate) mod first;
 pub(crate) mod flow;
 pub(crate) mod format;

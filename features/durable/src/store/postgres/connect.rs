@@ -1,6 +1,7 @@
 //! Opens connections to PostgreSQL.
 
 use std::future::poll_fn;
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -52,16 +53,20 @@ impl Connector {
 
     /// Connects to the first host that allows writes, and counts its notifications.
     pub async fn connect(&self, notifications: &watch::Sender<u64>) -> Result<Connection> {
-        let mut errors = Vec::new();
+        let (mut errors, mut is_outage) = (Vec::new(), true);
         for config in &self.hosts {
             let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
             match timeout(limit, Box::pin(self.connect_to(config, notifications.clone()))).await {
                 Ok(Ok(connection)) => return Ok(connection),
-                Ok(Err(error)) => errors.push(with_remedy(Fault::from(error).to_string())),
+                Ok(Err(error)) => {
+                    is_outage &= is_away(&error);
+                    errors.push(with_remedy(Fault::from(error).to_string()));
+                }
                 Err(_) => errors.push(format!("no answer within {limit:?}")),
             }
         }
-        Err(JournalError::Store(format!("PostgreSQL: {}", errors.join("; the next host: "))))
+        let end = if is_outage { JournalError::OUTAGE } else { "" };
+        Err(JournalError::Store(format!("PostgreSQL: {}{end}", errors.join("; the next host: "))))
     }
 
     /// Ends what the server does for a connection. Closing that does not end a wait for a standby.
@@ -96,6 +101,23 @@ pub(super) fn failed(error: Error) -> JournalError {
         error.code().is_some_and(|it| matches!(it.code().get(..2), Some("22" | "54")));
     let text = format!("PostgreSQL: {}", Fault::from(error));
     if is_permanent { JournalError::Invalid(text) } else { JournalError::Store(text) }
+}
+
+/// Whether a connection has failed without a refusal of the user, the password, the database or a certificate. The two
+/// classes of errors are those of a lack of resources, and of a server that starts or stops.
+fn is_away(error: &Error) -> bool {
+    let cause = std::error::Error::source(error).and_then(|it| it.downcast_ref::<io::Error>());
+    match (error.code(), cause) {
+        (Some(code), _) => matches!(code.code().get(..2), Some("53" | "57")),
+        // These are the kinds for a refused certificate, and for a database that is read-only.
+        (None, Some(cause)) => !matches!(
+            cause.kind(),
+            io::ErrorKind::InvalidData
+                | io::ErrorKind::InvalidInput
+                | io::ErrorKind::PermissionDenied
+        ),
+        (None, None) => error.is_closed(),
+    }
 }
 
 fn with_remedy(error: String) -> String {
