@@ -36,6 +36,8 @@ pub const SPREAD_NODES: usize = 3;
 pub const STORED_ARGS_BYTES_MAX: usize = 256 << 10;
 /// The pause between two health checks of a replica.
 pub const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
+/// The health checks in a row that a replica must fail before it is replaced.
+pub const FAILED_CHECKS_MAX: u32 = 3;
 /// By default, a health check may take this much longer than a request.
 pub const HEALTH_GRACE: Duration = Duration::from_secs(5);
 /// How long a client may read nothing of a stream while other requests wait for a replica.

@@ -147,8 +147,8 @@ impl<M: Protocol> Service<M> {
             .await
     }
 
-    /// Replaces the replicas one by one, and returns when the last old one has ended. This needs
-    /// resources for one extra replica.
+    /// Replaces the replicas one by one, and returns when the last old one has ended. Without room for
+    /// one extra replica, each old one ends before its replacement starts.
     ///
     /// # Errors
     /// Returns [`ServiceError::Start`] after three failed starts. The old version stays, and

@@ -1,11 +1,12 @@
 //! The part of a node that lists its services in the dashboard, and makes a drain wait for them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::observe::Gauge;
 use mobula_actors::{Fault, Reply, RunState, protocol};
 use mobula_net::Verb;
 use mobula_node::{Member, Node, Standing, StatusTable, WeakNode};
@@ -13,8 +14,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::balance::{Balancer, STABLE};
+use crate::control::home::is_leaving;
 use crate::limits::SCALING_INTERVAL;
-use crate::tables::{Snapshot, overview};
+use crate::tables::{Snapshot, not_running, overview};
 
 /// An optional part of a node: `Node::builder().with(Serving::default())`.
 ///
@@ -27,6 +29,10 @@ pub struct Serving {
     services: Mutex<Vec<Box<dyn Fn() -> Option<Snapshot> + Send>>>,
     /// The actors of this node whose end a drain waits for, with the other node that supervises each.
     movable: Mutex<BTreeMap<ActorId, Option<NodeId>>>,
+    /// Why services that this node has declared do not run.
+    problems: Mutex<BTreeMap<String, String>>,
+    /// The services that the metrics last showed as down.
+    down: Mutex<BTreeSet<String>>,
 }
 
 /// Another name for [`Serving`].
@@ -57,6 +63,14 @@ impl Serving {
         } else {
             self.movable.lock().remove(&actor);
         }
+    }
+
+    /// Sets why a service that this node has declared does not run.
+    #[cfg(feature = "cli")]
+    pub(crate) fn set_problem(&self, service: &str, problem: Option<String>) {
+        let mut problems = self.problems.lock();
+        problems.remove(service);
+        problems.extend(problem.map(|problem| (service.to_owned(), problem)));
     }
 
     fn snapshots(&self) -> Vec<Snapshot> {
@@ -101,7 +115,10 @@ impl mobula_node::Extension for Serving {
     async fn handle(&self, from: NodeId, Movable(replica, reply): Movable) {
         self.movable.lock().insert(replica, Some(from));
         self.prune();
-        reply.send(());
+        // Without an answer, the controller knows that the replica has come too late for this drain.
+        if !self.node.get().is_some_and(is_leaving) {
+            reply.send(());
+        }
     }
 
     /// The node applies the timeout.
@@ -114,7 +131,21 @@ impl mobula_node::Extension for Serving {
     async fn status(&self) {}
 
     async fn tables(&self) -> Vec<StatusTable> {
-        vec![overview(&self.snapshots())]
+        let mut tables = vec![overview(&self.snapshots())];
+        tables.extend(not_running(&self.problems.lock()));
+        tables
+    }
+
+    fn report_metrics(&self) {
+        let snapshots = self.snapshots();
+        let mut down = BTreeSet::from_iter(self.problems.lock().keys().cloned());
+        down.extend(snapshots.iter().filter(|it| !it.is_ready).map(|it| it.name.clone()));
+        // A service that has been stopped is no longer down.
+        let before = std::mem::replace(&mut *self.down.lock(), down.clone());
+        for service in snapshots.iter().map(|it| &it.name).chain(&before).chain(&down) {
+            let gauge = Gauge::of("mobula_serve_down", &[("service", service.as_str())]);
+            gauge.set(f64::from(u8::from(down.contains(service))));
+        }
     }
 
     async fn details(&self, name: &str) -> Vec<StatusTable> {

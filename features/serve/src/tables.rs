@@ -1,8 +1,12 @@
 //! What the dashboard shows of a service.
 
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
 use mobula_node::{StatusTable, StatusValue};
 
 use crate::balance::listing::{ListedReplica, ListedVersion, Listing};
+use crate::balance::route_traffic::RouteFigures;
 use crate::balance::status::VersionStatus;
 use crate::balance::traffic::TrafficSummary;
 use crate::balance::{Balancer, CANARY, STABLE};
@@ -26,11 +30,12 @@ const COLUMNS: [&str; 13] = [
 
 /// A service at one moment, without the type of its messages.
 pub(crate) struct Snapshot {
-    name: String,
-    is_ready: bool,
+    pub(crate) name: String,
+    pub(crate) is_ready: bool,
     canary_share: Option<f64>,
     pools: [(VersionStatus, TrafficSummary); 2],
     listing: Listing,
+    routes: Vec<RouteFigures>,
 }
 
 /// Returns a table with a row for each service and each canary.
@@ -43,6 +48,17 @@ pub(crate) fn overview(services: &[Snapshot]) -> StatusTable {
     table
 }
 
+/// Returns a table of the declared services that do not run, if there are any.
+pub(crate) fn not_running(problems: &BTreeMap<String, String>) -> Option<StatusTable> {
+    let mut table = StatusTable::new("Declared services that do not run", ["Service", "Cause"]);
+    for (service, problem) in problems {
+        // A traceback ends with its cause.
+        let cause = problem.trim_end().lines().last().unwrap_or_default();
+        table.push([service.as_str().into(), StatusValue::Warning(cause.into())]);
+    }
+    (!problems.is_empty()).then_some(table)
+}
+
 impl Snapshot {
     pub(crate) fn of<M: Send + 'static>(balancer: &Balancer<M>) -> Self {
         Self {
@@ -51,6 +67,7 @@ impl Snapshot {
             canary_share: balancer.policy().canary_share,
             pools: balancer.pools.each_ref().map(|pool| (pool.status(), pool.traffic())),
             listing: balancer.listing.lock().clone(),
+            routes: balancer.routes.figures(SystemTime::now()),
         }
     }
 
@@ -63,7 +80,7 @@ impl Snapshot {
             tables.push(canary);
         }
         if name == self.name || name.strip_suffix(CANARY_SUFFIX) == Some(&self.name) {
-            tables.extend([self.versions(), self.replicas(), self.last_failure()]);
+            tables.extend([self.versions(), self.replicas(), self.last_failure(), self.traffic()]);
         }
         tables
     }
@@ -92,7 +109,10 @@ impl Snapshot {
     fn state(&self, pool: usize) -> StatusValue {
         let TrafficSummary { requests, errors, .. } = self.pools[pool].1;
         if pool == STABLE && !self.is_ready {
-            StatusValue::Warning("no replica is ready".into())
+            let failure = self.listing.last_failure.as_ref();
+            let cause = failure.and_then(|(_, reason)| reason.trim_end().lines().last());
+            let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+            StatusValue::Warning(format!("no replica is ready{cause}"))
         } else if errors > 0 {
             StatusValue::Warning(format!(
                 "{errors} of {requests} requests got an error in the last minute"
@@ -131,6 +151,17 @@ impl Snapshot {
                 node.map(StatusValue::Node).into(),
                 actor.map(StatusValue::Actor).into(),
             ]);
+        }
+        table
+    }
+
+    /// `features/operate/src/pages/traffic.rs` draws it as charts.
+    fn traffic(&self) -> StatusTable {
+        let mut table =
+            StatusTable::new("Traffic", ["Route", "Period", "Requests", "Errors", "p99"]);
+        for RouteFigures { route, began, requests, errors, p99 } in &self.routes {
+            let (route, began) = (route.as_str().into(), StatusValue::Time(*began));
+            table.push([route, began, (*requests).into(), (*errors).into(), (*p99).into()]);
         }
         table
     }

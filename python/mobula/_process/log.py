@@ -35,9 +35,26 @@ class NodeLog(logging.Handler):
                 # A fork of the actor has no way to the node but this.
                 print(message, file=sys.stderr)
                 return
-            # From 1 for errors to 5 for traces.
-            level = min(max(5 - record.levelno // 10, 1), 5)
+            level = _level_of(record)
             line = {"target": readable(record.name), "message": message}
             self.node.tell(LOG, level, {**line, "owner": readable(owner.get())} if owner.get() else line)
         except Exception:
             self.handleError(record)
+
+
+class RecordPrinter(logging.Handler):
+    """For a process that has only its output. `cluster/resources/src/process/output.rs` reads the records."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            lines = readable(self.format(record)).replace("\0", " ").splitlines()
+            # The whole record is one line of the output.
+            sys.stderr.write(f"\0mobula record {_level_of(record)}" + "\0".join(lines) + "\n")
+            sys.stderr.flush()
+        except Exception:
+            self.handleError(record)
+
+
+def _level_of(record: logging.LogRecord) -> int:
+    """From 1 for errors to 5 for traces."""
+    return min(max(5 - record.levelno // 10, 1), 5)

@@ -11,9 +11,10 @@ import sys
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, ClassVar
 
-from . import declared, features, sources
+from . import declared, features, sources, trial
 from .debugger import Terminal
 from .env import Env, Path, set_default
 from .environment import Setup, pack_code, package_versions
@@ -79,6 +80,8 @@ def init(
     if env is not None and not isinstance(env, Env):
         raise TypeError(f"`env` must be a `mobula.Env`, not {env!r}")
     has_own_node = any(it is not None for it in (cpus, gpus, resources, listen, key, certificate, journal))
+    if not address and not has_own_node and trial.join(partial(init, env=env)):
+        return
     place = place_of(address, may_search=not has_own_node)
     if place.seeds and (key is None or certificate is None):
         raise ValueError("joining an address needs `key_file` and `certificate`, or use `mobula invite`")

@@ -5,16 +5,27 @@ from __future__ import annotations
 import logging
 import os
 import sys
+import threading
+import time
 import traceback
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
+from .._process.log import RecordPrinter
 from .files import WRONG_INTERFACE, ClassFile, load_version
 
 # `features/serve/src/python/servers.rs` asks for it.
 HEALTH_PATH = "/.mobula/health"
 CLIENT_HEADER = b"x-mobula-client"
-# The node closes idle connections sooner, and kills this process 10 s after it has asked it to end.
-KEEP_ALIVE_S, SHUTDOWN_S = 60, 5
+# The node closes idle connections sooner.
+KEEP_ALIVE_S = 60
+# After its background tasks, this process waits for abandoned requests, and then for its own shutdown.
+SHUTDOWN_S, END_S = 5, 10
+POLL_INTERVAL_S = 0.05
+
+# One entry for each request whose handler goes on after its response.
+_background: set[object] = set()
 
 
 def main(path: str, socket: str, scheme: str) -> None:
@@ -38,10 +49,38 @@ def main(path: str, socket: str, scheme: str) -> None:
     config.load()
     # Outside of uvicorn's own layers, so that it decides which clients may send `X-Forwarded-For`.
     config.loaded_app = _behind_listener(config.loaded_app, has_tls=scheme == "https")
-    server = uvicorn.Server(config)
+    _print_records()
+
+    class Server(uvicorn.Server):  # type: ignore[misc]
+        def handle_exit(self, *signal: Any) -> None:
+            # Not in the event loop, which a handler may be blocking.
+            stop = partial(super().handle_exit, *signal)
+            threading.Thread(target=_end_after_background_tasks, args=[stop], daemon=True).start()
+
+    server = Server(config)
     server.run()
     if not server.started:
         sys.exit("the application has failed in its startup; its log has the traceback")
+
+
+def _print_records() -> None:
+    """Lets the node log each record whole and with its level. The application keeps its formats."""
+    logging.getLogger("uvicorn").handlers = [RecordPrinter()]
+    logging.lastResort = RecordPrinter(logging.WARNING)
+    handlers = logging.getLogger().handlers
+    for index, handler in enumerate(handlers):
+        if type(handler) is logging.StreamHandler and handler.stream in (sys.stdout, sys.stderr):
+            printer = handlers[index] = RecordPrinter(handler.level)
+            printer.formatter, printer.filters = handler.formatter, handler.filters
+
+
+def _end_after_background_tasks(stop: Callable[[], None]) -> None:
+    """The node limits the wait for the work that handlers do after their response."""
+    while _background:
+        time.sleep(POLL_INTERVAL_S)
+    stop()
+    time.sleep(END_S)
+    os._exit(1)
 
 
 def _application(version: ClassFile) -> Any:
@@ -80,13 +119,21 @@ def _behind_listener(app: Any, *, has_tls: bool) -> Any:
                 scope["scheme"] += "s"
         elif scope.get("path") == HEALTH_PATH:
             return await _answer_check(send)
+
+        def send_and_note(message: dict[str, Any]) -> Any:
+            if message["type"] == "http.response.body" and not message.get("more_body"):
+                _background.add(send)
+            return send(message)
+
         try:
-            await app(scope, receive, send)
+            await app(scope, receive, send_and_note)
         except Exception:
             # uvicorn would close the connection, which may have another client's request by now.
             if not getattr(getattr(send, "__self__", None), "response_complete", False):
                 raise
             logging.getLogger("uvicorn.error").exception("Exception in ASGI application")
+        finally:
+            _background.discard(send)
 
     return handle
 
@@ -101,7 +148,8 @@ def _take_client(headers: list[tuple[bytes, bytes]]) -> str | None:
 
 async def _answer_check(send: Any) -> None:
     """An answer shows that the event loop runs, and that hung handlers have not taken all threads."""
-    if (threads := sys.modules.get("anyio.to_thread")) is not None:
+    # Background tasks can occupy the threads for any time.
+    if not _background and (threads := sys.modules.get("anyio.to_thread")) is not None:
         await threads.run_sync(lambda: None)
     await send({"type": "http.response.start", "status": 204})
     await send({"type": "http.response.body"})

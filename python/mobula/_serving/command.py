@@ -31,8 +31,8 @@ def main(request: dict[str, Any]) -> None:
     init("local" if request["is_local"] else ())
     env = Env(variables=dict(request["variables"])) if request["variables"] else None
     deployment = Deployment(request["name"], env)
-    if action := os.environ.get("MOBULA_DECLARED"):
-        return declared.apply(action, deployment, request)
+    if terms := os.environ.get("MOBULA_DECLARED"):
+        return declared.declare(deployment, request, json.loads(terms))
 
     def update_in_background(*_: object) -> None:
         threading.Thread(target=_update, args=[deployment, request["target"]], daemon=True).start()

@@ -1,34 +1,28 @@
-"""Starts or changes a service that the nodes declare; see `features/operate/src/command/declared`.
+"""Tells a node what it has declared; see `features/serve/src/python/declared`.
 
-Nothing of this machine is sent. Each replica loads the files of its own node, whose image may be another.
+Nothing of this machine is sent to others. Each replica loads the files of its own node.
 """
 
 from __future__ import annotations
 
 import os
 import sys
+from contextlib import redirect_stdout, suppress
 from typing import Any
 
 from .._runtime import parcel
 from .._runtime.environment import Setup, python_version
 from .._runtime.session import Session
-from .deployment import NO_SERVICE, Deployment, ServiceError
+from .deployment import Deployment
 from .files import ClassFile
 from .versions import Version
 
 
-def apply(action: str, deployment: Deployment, request: dict[str, Any]) -> None:
-    """Starts the service. If it runs already, it is updated, restarted, or for `Revive` an error."""
+def declare(deployment: Deployment, request: dict[str, Any], terms: dict[str, Any]) -> None:
+    """Returns at once. The node then starts the service, or joins it."""
     version = _version(request["target"])
-    if _is_running(deployment):
-        if action == "Revive":
-            remedy = "if it was started by hand with other settings, end it with `mobula services stop`"
-            raise ServiceError(f"it runs at {deployment.url}, but not at the declared port here: {remedy}")
-        if action == "Update":
-            return deployment._change("Update", version)
-        deployment.stop()
-    deployment._start(version, request["start"])
-    print(f"listening on {deployment.url}")
+    start = {**request["start"], "interface": version.interface, "declared": terms}
+    deployment._ask({"Start": start}, version)
 
 
 class OwnFile(ClassFile):
@@ -40,7 +34,7 @@ class OwnFile(ClassFile):
 
 
 class _OwnPython:
-    """Arrives as the version of Python that the receiver has, so that a new image may have another."""
+    """Arrives as the version of Python that the receiver has, which may be a node of 0.4.0."""
 
     def __reduce__(self) -> tuple[Any, tuple[()]]:
         return python_version, ()
@@ -55,15 +49,10 @@ class _OwnVersion(Version):
 def _version(target: Any) -> Version:
     if isinstance(target, list):
         return _OwnVersion(*Version.of_command(target))
-    here = Version.of_file(ClassFile.read(**target))
-    return _OwnVersion(*here._replace(code=OwnFile(**target, text=None)))
-
-
-def _is_running(deployment: Deployment) -> bool:
-    try:
-        deployment._find()
-    except ServiceError as error:
-        if NO_SERVICE not in str(error):
-            raise
-        return False
-    return True
+    file, own = ClassFile.read(**target), OwnFile(**target, text=None)
+    version = Version.of_file(file)._replace(code=own)
+    if file.evident_interface() is None:
+        # A replica reports why the file cannot be imported.
+        with suppress(Exception, SystemExit), redirect_stdout(sys.stderr):
+            version = version._replace(interface="Class" if isinstance(own.load(), type) else "Asgi")
+    return _OwnVersion(*version)

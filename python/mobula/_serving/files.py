@@ -52,10 +52,19 @@ class ClassFile(NamedTuple):
 
     def interface(self) -> str:
         """Guesses what the name stands for. Importing the file would need its packages on this machine."""
+        return self.evident_interface() or ("Class" if self.name[0].isupper() else "Asgi")
+
+    def evident_interface(self) -> str | None:
+        """Returns what the name stands for, if its statement shows that, as in `api = FastAPI()`."""
         own = (self.modules or {}).get(self.source)
-        statements = _statements(self.text or (own.text if own else b""))
-        is_class = any(isinstance(it, ast.ClassDef) and it.name == self.name for it in statements)
-        return "Class" if is_class or self.name[0].isupper() else "Asgi"
+        for statement in _statements(self.text or (own.text if own else b"")):
+            if isinstance(statement, ast.ClassDef) and statement.name == self.name:
+                return "Class"
+            if isinstance(statement, ast.Assign) and isinstance(statement.value, ast.Call):
+                is_instance = ast.unparse(statement.value.func).rpartition(".")[2][:1].isupper()
+                if is_instance and self.name in map(ast.unparse, statement.targets):
+                    return "Asgi"
+        return "Asgi" if self.name in ("app", "application") else None
 
     def load(self) -> Any:
         """Imports the file, and returns what the name stands for."""

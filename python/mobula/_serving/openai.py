@@ -5,13 +5,12 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from array import array
 from typing import Any
 
 from .marks import Embeddings, End, ToolCall, Usage
-from .methods import Endpoint, invalid
+from .methods import Endpoint, invalid, parse
 
 # What a `chat` with `**kwargs` gets. Of the other fields it gets only those that it names.
 COMMON = ("model", "messages", "max_tokens", "temperature", "top_p", "seed")
@@ -29,7 +28,7 @@ def can_embed(embeddings: Endpoint | None) -> bool:
 
 
 def chat_arguments(chat: Endpoint, request: dict[str, Any], *, is_strict: bool) -> dict[str, Any]:
-    common, body = request["chat"], json.loads(request["body"])
+    common, body = request["chat"], parse(request["body"])
     if "tools" in chat.types:
         # The texts have been joined, and the calls of tools are still in the body.
         common["messages"] = [{**sent, **it} for sent, it in zip(body["messages"], common["messages"])]

@@ -14,6 +14,8 @@ SETTINGS = (
     "max_body max_body_memory max_connections queue scale_down_after scale_up_after start_timeout timeout "
     "tls_cert tls_key tokens trust_proxy"
 )
+# The fields of `support/command/src/needs.rs`. The other options that choose a node are for tasks and actors.
+NEEDS = ("cpus", "gpus", "memory", "labels", "resources", "priority", "within")
 FILE_SETTINGS = ("tls_cert", "tls_key", "tokens")
 
 
@@ -27,6 +29,7 @@ def start_request(
     bounds = f"{replicas}" if isinstance(replicas, int) else "{}..{}".format(*replicas)
     flags = [f"--replicas={bounds}", f"--listen={listen}", *_flags(settings)]
     demand = Options().updated(DEMAND, dict(needs)).demand()
+    demand = {name: demand[name] for name in {*NEEDS, *needs}}
     return {"settings": {"Flags": flags}, "needs": demand, "is_detached": bool(is_detached)}
 
 

@@ -47,6 +47,14 @@ APP = r"""
         tasks.add_task(lambda: 1 / 0)
         assert later
 
+    @app.get("/order")
+    async def order(tasks: BackgroundTasks):
+        async def send_invoice():
+            # This is longer than a replica waits for anything else.
+            await asyncio.sleep(7)
+            Path("invoice").touch()
+        tasks.add_task(send_invoice)
+
     @app.get("/stick")
     def stick():
         threading.Event().wait()
@@ -142,6 +150,15 @@ class Lives(TestCase):
         served.process.terminate()
         self.assertEqual(served.process.wait(PATIENCE_S), 0)
         self.assertEqual(len(list(served.folder.glob("closed-*"))), 4)
+
+    def test_an_update_waits_for_background_tasks_and_an_exception_is_one_error(self):
+        served = serve(self.addCleanup)
+        self.assertEqual(served.ask("/fail?later=false").status, 500)
+        served.await_log("AssertionError")
+        self.assertRegex(served.log, r"ERROR mobula::process: Exception in ASGI application\s+Traceback")
+        self.assertEqual(served.ask("/order").status, 200)
+        served.reload()
+        self.assertTrue((served.folder / "invoice").exists())
 
     def test_a_replica_whose_threads_all_hang_is_replaced(self):
         served = serve(self.addCleanup, "--health-timeout=3", "--concurrency=64")

@@ -1,16 +1,17 @@
 """Nodes run the services that they are told to, each from its own files."""
 
+import json
 import os
 import socket
-import subprocess
 import sys
-from contextlib import suppress
 from unittest import mock
 from urllib.request import urlopen
 
-from mobula._runtime.driver import find_binary
+import postgres
+from declaring import WithPods, succeeds
+from served import ask
 
-from support import PATIENCE_S, Launched, TestCase, eventually, post
+from support import PATIENCE_S, Launched, eventually, post
 
 MODEL = """
 class Model:
@@ -19,6 +20,23 @@ class Model:
 
     def version_{version}(self):
         return {version}
+"""
+PRICED = """
+import mobula
+
+class Model:
+    def __init__(self):
+        self.prices = mobula.lookup("prices")
+
+    def prices_of_all(self):
+        return mobula.get(self.prices.copy.remote())
+"""
+SUMS = """
+import mobula
+
+@mobula.workflow("double/1")
+async def double(flow: mobula.Flow, number: int) -> int:
+    return 2 * number
 """
 ORDERS = """
 import mobula
@@ -29,76 +47,146 @@ async def order(flow: mobula.Flow) -> None:
 """
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return free.getsockname()[1]
-
-
-def succeeds(request):
-    with suppress(OSError):
-        return request()
-
-
-class Declared(TestCase):
-    def setUp(self):
-        super().setUp()
-        self.port, self.seeds = free_port(), []
-        path = os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])
-        self.variables = {**os.environ, "PATH": path}
-        self.mobula("keygen", "--cluster", "cluster.key")
-
-    def mobula(self, *words):
-        return subprocess.check_output([find_binary(), *words], cwd=self.folder, text=True).strip()
-
-    def start(self, *words, cwd, log="log", **variables):
-        with open(cwd / log, "w") as file:
-            options = {"cwd": cwd, "env": {**self.variables, **variables}, "stdout": file, "stderr": file}
-            process = subprocess.Popen([find_binary(), *words], **options)
-        self.addCleanup(process.wait, PATIENCE_S)
-        self.addCleanup(process.terminate)
-        return process
-
-    def start_node(self, version, *, declares=True):
-        """Returns a node with this version of the model, and the URL that tells whether it is ready."""
-        name, address, probes = f"node-{version}", f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
-        (home := self.folder / name).mkdir()
-        (home / "model.py").write_text(MODEL.format(version=version))
-        peer = self.mobula("keygen", f"{name}/key")
-        self.mobula("admit", peer, "--key=cluster.key", "--days=1", f"--out={name}/cert")
-        flags = ["--key=key", "--certificate=cert", f"--listen={address}", f"--python={sys.executable}"]
-        flags += [f"--join={it}" for it in self.seeds]
-        if declares:
-            flags += ["--serve", f"model.py:Model --listen {self.port}", "--drain-timeout=600"]
-        self.seeds.append(address)
-        variables = {"MOBULA_NAME": name, "MOBULA_PROBES": probes, "MOBULA_NODES": str(len(self.seeds))}
-        return self.start("node", *flags, cwd=home, **variables), f"http://{probes}/readyz"
+class Declared(WithPods):
+    def start_version(self, version, *flags, settings="", **variables):
+        declaration = f"--serve=model.py:Model --listen {self.port} {settings}"
+        return self.start_pod({"model.py": MODEL.format(version=version)}, declaration, *flags, **variables)
 
     def version(self, number):
         return post(f"http://127.0.0.1:{self.port}/version_{number}")
 
-    # TY-1, DK-1, DK-2, DK-3
+    def is_closed(self):
+        return not succeeds(lambda: socket.create_connection(("127.0.0.1", self.port)).close() or True)
+
+    # TY-1, DK-2, DK-3
     def test_a_service_follows_the_files_of_its_nodes_and_a_broken_node_stays_out(self):
-        first, probe = self.start_node(1)
-        eventually(lambda: succeeds(lambda: urlopen(probe).read() or True))
+        first = self.start_version(1).ready()
         self.assertEqual(self.version(1), 1)
 
-        (broken, _), (second, probe) = self.start_node(0), self.start_node(2)
-        self.assertEqual(broken.wait(PATIENCE_S), 1)
-        self.assertRegex((self.folder / "node-0/log").read_text(), "(?s)weights are broken.*does not join")
-        eventually(lambda: succeeds(lambda: urlopen(probe).read() or True))
+        broken, second = self.start_version(0), self.start_version(2)
+        self.assertEqual(broken.process.wait(PATIENCE_S), 1)
+        self.assertRegex(broken.log, "(?s)weights are broken.*does not join")
+        service = self.listed(second.ready())
+        versions = [(it["nodes"], it["ready"]) for it in service["declared"]]
+        self.assertEqual((service["version"], versions), (2, [([second.name], 0), ([first.name], 1)]))
         self.assertEqual(self.version(1), 1)
-        self.assertNotIn("applying the declaration", (self.folder / "node-2/log").read_text())
 
-        first.terminate()
+        first.drain()
         eventually(lambda: succeeds(lambda: self.version(2)) == 2)
+        refusal = self.run_in(second, "mobula", "services", "rollback", "Model", status=1)
+        self.assertIn("kubectl rollout undo", refusal)
 
-        _, probe = self.start_node(3, declares=False)
-        eventually(lambda: succeeds(lambda: urlopen(probe).read() or True))
-        second.terminate()
-        self.assertEqual(second.wait(PATIENCE_S), 0)
-        eventually(
-            lambda: not succeeds(lambda: socket.create_connection(("127.0.0.1", self.port)).close() or True)
+        other = self.start_pod({}).ready()
+        second.drain()
+        self.assertTrue(self.is_closed())
+        self.assertIn("no service runs", self.run_in(other, "mobula", "services"))
+
+    # DK-1
+    def test_a_declaration_replaces_what_was_started_or_changed_by_hand(self):
+        plain = self.start_pod({"model.py": MODEL.format(version=1)}).ready()
+        self.run_in(plain, "mobula", "serve", "model.py:Model", f"--listen={self.port}", "--detach")
+        (tokens := self.folder / "tokens").write_text("a-long-secret-token")
+        first = self.start_version(2, "--no-trial", settings=f"--tokens {tokens}").ready()
+        plain.drain()
+
+        def answers(version, token="a-long-secret-token"):
+            url, path = f"http://127.0.0.1:{self.port}", f"/version_{version}"
+            return ask(url, path, {}, authorization=f"Bearer {token}").status
+
+        eventually(lambda: answers(2) == 200)
+        self.assertEqual(answers(2, "another"), 401)
+
+        (first.home / "next.py").write_text(MODEL.format(version=3))
+        shown = self.run_in(first, "mobula", "services", "update", "Model", "next.py:Model")
+        self.assertIn("runs code that was sent by hand", shown)
+        self.assertEqual(answers(3), 200)
+        self.run_in(first, "mobula", "services", "rollback", "Model")
+        self.assertEqual(answers(2), 200)
+
+        self.run_in(first, "mobula", "services", "update", "Model", "next.py:Model", "--canary=0.5")
+        second = self.start_version(4, "--no-trial").ready()
+        self.assertIsNone(self.listed(second)["canary"])
+
+        # A release can differ in files that its version does not cover.
+        self.run_in(first, "mobula", "services", "update", "Model", "next.py:Model")
+        eventually(lambda: "has been changed by hand" in second.log)
+        first.drain()
+        third = self.start_version(4, "--no-trial").ready()
+        self.assertEqual(answers(3), 200)
+        second.drain()
+        eventually(lambda: answers(4) == 200)
+        self.assertFalse(self.listed(third)["is_changed_by_hand"])
+
+    def test_a_node_whose_declaration_fits_nowhere_is_not_ready_and_a_full_one_is_updated(self):
+        first = self.start_version(1, "--no-trial", "--gpus=1", settings="--gpus 1").ready()
+        self.run_in(first, "mobula", "services", "update", "Model", "model.py:Model")
+        second = self.start_version(2, "--no-trial", settings="--label typo")
+        eventually(lambda: "has the labels and the size" in self.run_in(first, "mobula", "services"))
+        self.assertIsNone(succeeds(lambda: second.get("/readyz") or True))
+
+    def test_a_service_that_does_not_start_is_listed_and_counted_with_its_cause(self):
+        pod = self.start_version(0, "--no-trial", MOBULA_LOG_FORMAT="json")
+        eventually(lambda: "cannot apply the declaration" in pod.log)
+        record = json.loads(next(line for line in pod.log.splitlines() if "cannot apply" in line))
+        self.assertEqual((record["level"], record["service"]), ("ERROR", "Model"))
+        self.assertRegex(
+            self.run_in(pod, "mobula", "services"), "does not run on node-0: .*weights are broken"
         )
+        eventually(lambda: 'mobula_serve_down{service="Model"} 1' in pod.get("/metrics"))
+        for metric in "mobula_certificate_expiry_seconds", "mobula_memory_guard_kills_total":
+            eventually(lambda metric=metric: metric in pod.get("/metrics"))
+        self.assertIsNone(succeeds(lambda: pod.get("/readyz") or True))
+
+    def test_a_trial_reaches_the_actors_of_the_cluster_and_a_death_is_printed(self):
+        first = self.start_pod({}).ready()
+        create = "import mobula; mobula.actor(list, name='prices', detached=True).remote([3, 4])"
+        self.run_in(first, sys.executable, "-c", create)
+        second = self.start_pod({"model.py": PRICED}, f"--serve=model.py:Model --listen {self.port}").ready()
+        self.assertNotIn("does not count", second.log)
+        self.assertEqual(post(f"http://127.0.0.1:{self.port}/prices_of_all"), [3, 4])
+        second.process.kill()
+        eventually(lambda: f"the node {second.name} has died" in first.log)
+
+    def test_a_node_serves_while_its_database_is_away_but_not_if_that_refuses_it(self):
+        url, _, socket_folder = postgres.start(self.addCleanup).rpartition("host=")
+        files = {"model.py": MODEL.format(version=1), "sums.py": SUMS}
+        flags = ["--app=sums.py", "--no-trial", f"--serve=model.py:Model --listen {self.port}"]
+        pod = self.start_pod(files, *flags, f"--journal={url}host={self.folder}/database").ready()
+        self.assertEqual(self.version(1), 1)
+        eventually(lambda: "wait for the journal" in pod.log)
+        eventually(lambda: "mobula_durable_journal_up 0" in pod.get("/metrics"))
+
+        (self.folder / "database").symlink_to(socket_folder)
+        run = "import sums; print(sums.double.start('first', 21).result())"
+        self.assertEqual(self.run_in(pod, sys.executable, "-c", run), "42\n")
+
+        astray = self.start_pod(files, *flags, f"--journal={url}host={self.folder}/typo")
+        self.assertEqual(astray.process.wait(PATIENCE_S), 1)
+
+        self.assertIn("mobula_durable_workflows_failed_total 0", pod.get("/metrics"))
+
+        stranger = url.replace("user=test", "user=stranger")
+        refused = self.start_pod(files, *flags, f"--journal={stranger}host={socket_folder}")
+        self.assertEqual(refused.process.wait(PATIENCE_S), 1)
+        self.assertIn("stranger", refused.log)
+
+    def test_the_page_of_a_service_has_charts_by_route_and_whole_errors(self):
+        source = "class Model:\n    def score(self, x: int):\n        assert x, 'x' * 3000 + 'the end'"
+        (self.folder / "model.py").write_text(source)
+        cluster = Launched(
+            self.folder, self.addCleanup, f"--serve=model.py:Model --listen {self.port}", nodes=1
+        )
+        url = f"http://127.0.0.1:{self.port}"
+        eventually(lambda: succeeds(lambda: ask(url, "/score", {"x": 1}).status == 200))
+        self.assertEqual(ask(url, "/score", {"x": 0}).status, 500)
+        eventually(lambda: "the end" in cluster.page("entry?name=Model"))
+        sections = json.loads(cluster.page("entry?name=Model"))["sections"]
+        charts = {it["title"]: it["value"] for section in sections for it in section.get("charts", ())}
+        self.assertEqual((charts["/score: requests"], charts["/score: errors"]), ("2", "1"))
+        printed = cluster.run("mobula", "logs", "--json", "--since=5m", "--level=error")[0]
+        (record,) = map(json.loads, printed.splitlines())
+        self.assertRegex(record["message"], "(?s)Traceback.*the end")
+        self.assertEqual(cluster.run("mobula", "logs", "--since=2999-01-01T00:00:00Z")[0], "")
 
     def test_mobula_run_starts_what_a_file_declares_and_mobula_check_tries_it(self):
         (self.folder / "model.py").write_text(MODEL.format(version=1))

@@ -249,3 +249,34 @@ class Starts(TestCase):
         result = subprocess.run(command, cwd=self.folder, capture_output=True, text=True)
         self.assertEqual(result.returncode, 1)
         self.assertIn("leave out its decorator", result.stderr)
+
+
+class Health(TestCase):
+    SOURCE = """
+        import os
+        from pathlib import Path
+
+        class App:
+            def __init__(self):
+                assert not Path("away").exists()
+
+            def check_health(self):
+                if Path("away").exists():
+                    with open(f"failed-{os.getpid()}", "a") as failures:
+                        failures.write("x")
+                    raise OSError("the database is away")
+
+            def pid(self):
+                return os.getpid()
+    """
+
+    def test_replicas_end_after_three_failed_checks_and_not_all_together(self):
+        served = serve(self.addCleanup, "--replicas=3", source=self.SOURCE)
+        (served.folder / "away").touch()
+
+        def failures():
+            return sorted(file.stat().st_size for file in served.folder.glob("failed-*"))
+
+        eventually(lambda: len(failures()) == 3 and failures()[1] >= 4)
+        self.assertEqual((failures()[0], served.log.count("its health check has failed")), (3, 1))
+        self.assertEqual(served.ask("/pid", {}).status, 200)

@@ -131,6 +131,21 @@ class OnCluster(TestCase):
         """)
         self.assertEqual(answers, "re: say hi\n")
 
+    def test_an_update_goes_on_while_all_gpus_are_taken_and_a_replica_needs_its_resources(self):
+        self.python("""
+            gpus = int(sum(node["gpus"] for node in mobula.status()["nodes"]))
+            with mobula.serving.start(Words, name="full", listen=0, replicas=gpus, gpus=1) as service:
+                service.update(Words, args=[2])
+                assert service.status()["replicas"] == gpus
+                assert {mobula.service("full").where().result()[0] for _ in range(20)} == {2}
+            try:
+                mobula.serving.start(Words, listen=0, resources={"A100": 1})
+            except mobula.serving.ServiceError as error:
+                assert "A100" in str(error), error
+            else:
+                raise AssertionError("no node has this resource")
+        """)
+
     def services(self, *arguments):
         return self.cluster.run("mobula", "services", *arguments)[0]
 

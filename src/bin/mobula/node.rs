@@ -58,12 +58,17 @@ pub(crate) fn node(args: &NodeArgs) -> Result<String, Box<dyn Error>> {
     }
     args.python.run(async |node| {
         if let Some(python) = &node.interpreter {
-            args.operate.try_services(python, &node.config.labels).await?;
+            args.operate.try_services(python, &node.config).await?;
         }
         let start = async |node: PythonNode| {
             let stays_out = args.no_rejoin || node.is_driver;
             let on_fenced = if stays_out { OnFenced::StayOut } else { OnFenced::Rejoin };
             let builder = args.operate.apply(node.builder.on_fenced(on_fenced))?;
+            #[cfg(feature = "serve")]
+            let builder = match args.operate.service_commands().is_empty() {
+                true => builder,
+                false => mobula::serve::command::add_declarations(builder),
+            };
             start(PythonNode { builder, ..node }).await
         };
         let node = with_pipelines_and_services(with_refusals(node));

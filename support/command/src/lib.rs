@@ -4,6 +4,7 @@
 //! no promise of stability.
 
 mod connect;
+pub mod declared;
 mod journal;
 mod launched;
 mod member;

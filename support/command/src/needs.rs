@@ -1,13 +1,17 @@
 //! What a process reserves on its node.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use mobula_actors::demand::{Demand, Within};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::values::{amount, gpu_share, size};
 
-/// The flags that say what a job or a replica reserves. Python sends the same as JSON.
+/// The flags that say what a job or a replica reserves. Python sends the same as JSON, in which an unknown
+/// field is an error.
 #[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Needs {
     /// The cores to reserve, such as 0.5.
     #[arg(long, alias = "cpu", value_name = "CORES", default_value_t = 0.0, value_parser = amount)]
@@ -21,6 +25,10 @@ pub struct Needs {
     /// A label that the node must have. May be repeated.
     #[arg(long = "label", value_name = "LABEL")]
     labels: Vec<String>,
+    /// An amount to reserve of what a node offers with its own --resource. May be repeated.
+    #[arg(long = "resource", value_name = "NAME=AMOUNT", value_parser = resource)]
+    #[serde(default, serialize_with = "to_map", deserialize_with = "from_map")]
+    resources: Vec<(String, f64)>,
     /// If there is no room, take it from actors and tasks with a lower priority.
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
     #[serde(default)]
@@ -36,6 +44,26 @@ impl Needs {
     pub fn demand(&self) -> Demand {
         let demand = Demand::gpu_share(self.gpus).cores(self.cpus).memory(self.memory);
         let demand = self.within.into_iter().fold(demand.priority(self.priority), Demand::within);
-        Demand { required_labels: self.labels.clone(), ..demand }
+        let demand = self.labels.iter().fold(demand, Demand::label);
+        self.resources.iter().fold(demand, |demand, (name, amount)| demand.fraction(name, *amount))
     }
+}
+
+fn resource(text: &str) -> Result<(String, f64), &'static str> {
+    let parts = text.rsplit_once('=').and_then(|(name, amount)| Some((name, amount.parse().ok()?)));
+    let is_valid = |(name, amount): &(&str, f64)| {
+        !name.is_empty() && !name.starts_with("mobula.") && (1e-4..1e18).contains(amount)
+    };
+    let (name, amount) = parts
+        .filter(is_valid)
+        .ok_or("expected a name and an amount from 0.0001 on, such as A100=1")?;
+    Ok((name.to_owned(), amount))
+}
+
+fn to_map<S: Serializer>(pairs: &[(String, f64)], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(pairs.iter().map(|(name, amount)| (name, amount)))
+}
+
+fn from_map<'de, D: Deserializer<'de>>(map: D) -> Result<Vec<(String, f64)>, D::Error> {
+    BTreeMap::<String, f64>::deserialize(map).map(Vec::from_iter)
 }

@@ -81,7 +81,8 @@ impl HttpError {
     /// Describes why the body of a request could not be read: 413, 408, 503 or 400.
     pub fn of_body(error: &(dyn Error + 'static)) -> Self {
         let causes = || std::iter::successors(Some(error), |&error| error.source());
-        if causes().any(|cause| cause.is::<LengthLimitError>()) {
+        // The extractors of axum box it once more.
+        if causes().any(|it| it.is::<LengthLimitError>() || it.is::<Box<LengthLimitError>>()) {
             Self::new(StatusCode::PAYLOAD_TOO_LARGE, "the body exceeds the server's limit")
         } else if causes().any(|cause| cause.is::<BodyTimeout>()) {
             Self::new(StatusCode::REQUEST_TIMEOUT, BodyTimeout.to_string())

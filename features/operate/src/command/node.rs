@@ -8,11 +8,11 @@ use mobula_command::PYTHON_MARK;
 use mobula_http::Metrics;
 use mobula_node::{Node, NodeBuilder, NodeConfig};
 
-use super::declared::{Declaration, reconciler, trial};
+use super::declared::{Declaration, extension, trial, trial_time};
 use crate::error::{OperateError, Result};
 use crate::launch::state::write_atomically;
 use crate::providers::{JsonCommand, Kubernetes, LocalProcesses, SshHosts};
-use crate::{Autoscaler, OperateBuilder, env, scaling};
+use crate::{Autoscaler, OperateBuilder, Recorder, env, scaling};
 
 /// What the node of a script prints into its terminal: warnings, and the output of its own processes.
 const DRIVER_LOG: &str = "warn,mobula::process=info";
@@ -51,6 +51,10 @@ pub struct OperateArgs {
     /// How long an added node must be idle before it is removed [default: 300].
     #[arg(long, value_name = "SECONDS", requires = "provider")]
     idle_timeout: Option<u32>,
+    /// How long an added node may take to join before it is removed [default: 600, and the --start-timeout of each
+    /// declared service].
+    #[arg(long, value_name = "SECONDS", requires = "provider")]
+    node_start_timeout: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -70,12 +74,12 @@ impl OperateArgs {
         self.services().iter().map(Declaration::to_words).collect()
     }
 
-    /// Loads each service once that a node with this Python and these labels could run. The nodes of
+    /// Loads each service once that a node with this Python and these settings could run. The nodes of
     /// `mobula run` skip that, since they all have the same files.
     ///
     /// # Errors
     /// Fails if a service cannot be loaded.
-    pub async fn try_services(&self, python: &Path, labels: &[String]) -> Result<()> {
+    pub async fn try_services(&self, python: &Path, config: &NodeConfig) -> Result<()> {
         let services = self.services();
         Declaration::check_distinct(&services).map_err(OperateError::new)?;
         let is_local =
@@ -83,7 +87,7 @@ impl OperateArgs {
         if services.is_empty() || self.no_trial || is_local {
             return Ok(());
         }
-        Box::pin(trial::run(&services, python, labels)).await
+        Box::pin(trial::run(&services, python, config)).await
     }
 
     /// Adds the services, jobs and the autoscaler, and lets the Python programs beside the launcher find the node.
@@ -92,7 +96,7 @@ impl OperateArgs {
     /// Fails if the provider does not fit the launcher.
     pub fn apply(&self, builder: NodeBuilder) -> Result<NodeBuilder> {
         let builder = self.autoscaler()?.into_iter().fold(builder, NodeBuilder::autoscale);
-        let builder = reconciler::add(builder, &self.services());
+        let builder = extension::add(builder, &self.services());
         if let Some(dir) = NodeConfig::variable("MOBULA_DIR") {
             write_atomically(&Path::new(&dir).join(PYTHON_MARK), "")?;
         }
@@ -125,6 +129,10 @@ impl OperateArgs {
         };
         autoscaler = self.min_nodes.into_iter().fold(autoscaler, Autoscaler::min_nodes);
         autoscaler = self.max_nodes.into_iter().fold(autoscaler, Autoscaler::max_nodes);
+        let start_timeout =
+            self.node_start_timeout.map(|seconds| Duration::from_secs(seconds.into()));
+        let default = || scaling::START_TIMEOUT_DEFAULT + trial_time(&self.services());
+        autoscaler = autoscaler.start_timeout(start_timeout.unwrap_or_else(default));
         let idle_timeout = self.idle_timeout.map(|seconds| Duration::from_secs(seconds.into()));
         Ok(Some(idle_timeout.into_iter().fold(autoscaler, Autoscaler::idle_timeout)))
     }
@@ -147,7 +155,7 @@ pub async fn start_member(builder: NodeBuilder, config: NodeConfig) -> Result<No
 /// # Errors
 /// Fails if a variable is invalid or the node cannot start.
 pub async fn start_driver(builder: NodeBuilder) -> Result<Node> {
-    let builder = env::observed(scaling::report_demand(builder), DRIVER_LOG)?;
+    let builder = env::observed(scaling::report_demand(builder), Recorder::new(), DRIVER_LOG)?;
     builder.start().await.map_err(OperateError::new)
 }
 

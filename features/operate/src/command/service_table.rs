@@ -5,7 +5,8 @@ use toml::{Table, Value};
 use super::declared::Declaration;
 
 /// Keys whose values are collections, and the flags that take one element each.
-const PLURALS: [(&str, &str); 2] = [("args", "arg"), ("labels", "label")];
+const PLURALS: [(&str, &str); 3] =
+    [("args", "arg"), ("labels", "label"), ("resources", "resource")];
 
 pub(super) fn service(mut table: Table) -> Result<Declaration, String> {
     let Some(Value::String(target)) = table.remove("target") else {

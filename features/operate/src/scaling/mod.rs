@@ -25,6 +25,9 @@ use driver::Config;
 use planner::Policy;
 pub use provider::{Instance, NodeGroup, Provider};
 
+/// How long a new node may take to join, unless it loads services first.
+pub(crate) const START_TIMEOUT_DEFAULT: Duration = Duration::from_mins(10);
+
 /// Adds nodes while actors wait for capacity, and removes the added nodes when they are idle.
 ///
 /// # Examples

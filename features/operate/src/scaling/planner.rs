@@ -16,6 +16,7 @@ use std::time::Duration;
 use mobula_actors::ExponentialBackoff;
 use mobula_decisions::placement::PendingDemand;
 
+use super::START_TIMEOUT_DEFAULT;
 use super::packing::{self, Group};
 use super::provider::Instance;
 use super::roster::Roster;
@@ -41,7 +42,7 @@ impl Default for Policy {
             nodes_min: 0,
             nodes_max: 8,
             idle_timeout: Duration::from_mins(5),
-            start_timeout: Duration::from_mins(10),
+            start_timeout: START_TIMEOUT_DEFAULT,
         }
     }
 }

@@ -65,6 +65,12 @@ impl Scaling {
         let NodeStatus { total, free, kinds, labels, draining, .. } = own_status(node)?;
         let mut pending = node.pending();
         pending.truncate(ROWS_MAX);
+        // A new node runs whichever version of a service it declares.
+        #[cfg(feature = "cli")]
+        for group in &mut pending {
+            let labels = &mut group.demand.required_labels;
+            labels.retain(|label| !mobula_command::declared::is_version_label(label));
+        }
         let has_work = free != total
             || node.extension::<Jobs>().is_some_and(|jobs| jobs.has_work())
             || pending.iter().any(|group| group.waiting > 0)

@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::limits::HEALTH_INTERVAL;
+use crate::limits::{FAILED_CHECKS_MAX, HEALTH_INTERVAL};
 
 /// The answer to a health check: nothing, or what is wrong.
 pub(crate) type Verdict = Result<(), String>;
@@ -36,18 +36,23 @@ impl<M: Send + 'static> HealthCheck<M> {
         Self { message: Arc::new(message), timeout: None }
     }
 
-    /// Checks a replica regularly, until the result is dropped. The first failure goes to `report`.
+    /// Checks a replica regularly, until the result is dropped. `report` learns of a hang at once, and of each failure
+    /// from the [`FAILED_CHECKS_MAX`]th in a row on.
     pub(crate) fn watch(
         self,
         replica: ActorRef<M>,
-        report: impl FnOnce(Ailment) + Send + 'static,
+        report: impl Fn(Ailment) + Send + 'static,
     ) -> Option<Checks> {
         let timeout = self.timeout?;
         let (running, mut stopped) = oneshot::channel::<()>();
         let task = Handle::current().spawn_boxed(async move {
+            let mut failures = 0_u32;
             while tokio::time::timeout(HEALTH_INTERVAL, &mut stopped).await.is_err() {
-                if let Err(ailment) = self.run(&replica, timeout).await {
-                    return report(ailment);
+                match self.run(&replica, timeout).await {
+                    Ok(()) => failures = 0,
+                    Err(Ailment::Hung) => return report(Ailment::Hung),
+                    Err(_) if failures + 1 < FAILED_CHECKS_MAX => failures += 1,
+                    Err(ailment) => report(ailment),
                 }
             }
         });

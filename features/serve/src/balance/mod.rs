@@ -10,6 +10,7 @@ pub(crate) mod listing;
 pub(crate) mod options;
 pub(crate) mod pool;
 pub(crate) mod replicas;
+pub(crate) mod route_traffic;
 pub(crate) mod status;
 pub(crate) mod stream;
 pub(crate) mod traffic;
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use self::health::HealthCheck;
 use self::listing::Listing;
 use self::pool::Pool;
+use self::route_traffic::Routes;
 use self::status::ServiceStatus;
 use crate::limits::{QUEUE_DEFAULT, TIMEOUT_DEFAULT};
 
@@ -43,6 +45,10 @@ pub(crate) struct Policy {
     pub(crate) is_on_cluster: bool,
     /// `None` without a canary.
     pub(crate) canary_share: Option<f64>,
+    /// Whether this node has declared the service. It then keeps its own limits, and starts the service as soon as there
+    /// is room for one replica.
+    #[serde(skip)]
+    pub(crate) is_declared: bool,
 }
 
 impl Default for Policy {
@@ -54,7 +60,18 @@ impl Default for Policy {
             may_sleep: false,
             is_on_cluster: false,
             canary_share: None,
+            is_declared: false,
         }
+    }
+}
+
+impl Policy {
+    /// Takes over the policy of the controller.
+    pub(crate) fn follow(&mut self, controller: Self) {
+        let Self { may_sleep, is_on_cluster, canary_share, .. } = controller;
+        let limits =
+            if self.is_declared { *self } else { Self { is_declared: false, ..controller } };
+        *self = Self { may_sleep, is_on_cluster, canary_share, ..limits };
     }
 }
 
@@ -65,6 +82,7 @@ pub(crate) struct Balancer<M> {
     pub(crate) name: String,
     pub(crate) pools: [Arc<Pool<M>>; 2],
     pub(crate) listing: Mutex<Listing>,
+    pub(crate) routes: Routes,
     policy: RwLock<Policy>,
 }
 
@@ -77,6 +95,7 @@ impl<M: Send + 'static> Balancer<M> {
             name: name.to_owned(),
             pools,
             listing: Mutex::default(),
+            routes: Routes::default(),
             policy: RwLock::new(policy),
         };
         balancer.change_policy(|_| {});

@@ -72,7 +72,7 @@ impl Traffic {
 }
 
 /// The sketch rounds a rank down, which would hide the slowest of a few requests.
-fn p99(times: &DDSketch) -> Option<Duration> {
+pub(super) fn p99(times: &DDSketch) -> Option<Duration> {
     let count = times.count() as f64;
     let rank = (0.99 * count).ceil() - 0.5;
     let quantile = (rank / (count - 1.0)).clamp(0.0, 1.0);

@@ -139,7 +139,9 @@ impl Local<'_> {
 
     fn version(&self, plan: &Plan, code: Option<&Code>) -> Result<Version, Fault> {
         let Target::Command(words) = self.target else {
-            return code.ok_or_else(|| Fault::new("the service has no code"))?.version(plan);
+            return code
+                .ok_or_else(|| Fault::new("the service has no code"))?
+                .version_on(plan, None);
         };
         // A model server is started directly, so that it needs no Python.
         let mut command = servers::model(words, &plan.settings).map_err(Fault::new)?.inherit_env();

@@ -16,6 +16,9 @@ pub use self::args::{LLM_HELP, LlmArgs, SERVE_HELP, ServeArgs};
 pub use self::services::{SERVICES_HELP, ServicesArgs, services};
 /// Internals: no promise of stability.
 #[doc(hidden)]
+pub use crate::python::declared::add_declarations;
+/// Internals: no promise of stability.
+#[doc(hidden)]
 pub use crate::python::driver::{add_keeper, answer_driver, host_replicas};
 use crate::sidecar::ServerCommand;
 

@@ -3,9 +3,10 @@
 use std::error::Error;
 use std::ops::RangeInclusive;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use mobula_command::{Launched, name_and_value, python_beside_program};
+use mobula_command::{INVITATION_VARIABLE, Launched, name_and_value, python_beside_program};
 use mobula_environments::script;
 use serde::Serialize;
 use serde_json::json;
@@ -28,17 +29,19 @@ would find. Changes lose no request, and return when they are complete.
 pub struct ServicesArgs {
     #[command(subcommand)]
     action: Option<Action>,
+    /// Print JSON.
+    #[arg(long, global = true)]
+    json: bool,
+    /// The state directory of `mobula run` or `up` [default: MOBULA_STATE, or .mobula].
+    #[arg(long, value_name = "DIR", global = true)]
+    state: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Subcommand, Serialize)]
 #[serde(tag = "action", rename_all = "lowercase")]
 enum Action {
-    /// Lists the services with their replicas, versions and addresses. This is the default.
-    List {
-        /// Print JSON.
-        #[arg(long)]
-        json: bool,
-    },
+    /// Lists the services with their replicas, versions and addresses, and what the nodes declare. This is the default.
+    List,
     /// Replaces the replicas one by one with a new version. If that does not start, the old one stays.
     Update(Update),
     /// Updates a service to the version of its canary, and stops the canary.
@@ -93,11 +96,18 @@ struct Update {
 /// # Errors
 /// Fails if Python cannot be started.
 pub fn services(args: &ServicesArgs) -> Result<(), Box<dyn Error>> {
-    let action = args.action.clone().unwrap_or(Action::List { json: false });
+    let mut action = json!(args.action.clone().unwrap_or(Action::List));
+    action["json"] = args.json.into();
     let interpreter = python_beside_program();
     let mut python = script(&interpreter, "mobula._serving.manage");
-    python.arg(json!(action).to_string()).env("MOBULA_BINARY", std::env::current_exe()?);
-    python.envs(Launched::script_variables()?);
+    python.arg(action.to_string()).env("MOBULA_BINARY", std::env::current_exe()?);
+    match &args.state {
+        Some(state) => python
+            .env("MOBULA_STATE", state)
+            .env_remove("MOBULA_SOCKET")
+            .env_remove(INVITATION_VARIABLE),
+        None => python.envs(Launched::script_variables()?),
+    };
     Err(format!("cannot run {}: {}", interpreter.display(), python.exec()).into())
 }
 

@@ -83,11 +83,20 @@ impl<M: Protocol> Controller<M> {
     ) -> Result<Self, ServiceError> {
         let (sender, reports) = mpsc::channel(1);
         let home = Arc::new(Home::claim(node, &balancer.name, on_partition, sender, tree).await?);
-        let [stable, canary] = balancer.pools.clone();
-        let deployments = [
-            Deployment::new(LABELS[STABLE], scaling, home.clone(), stable),
-            Deployment::new(LABELS[CANARY], Scaling { min: 1, ..scaling }, home.clone(), canary),
+        let ([stable, canary], timeout) = (balancer.pools.clone(), balancer.policy().timeout);
+        let mut deployments = [
+            Deployment::new(LABELS[STABLE], scaling, home.clone(), stable, timeout),
+            Deployment::new(
+                LABELS[CANARY],
+                Scaling { min: 1, ..scaling },
+                home.clone(),
+                canary,
+                timeout,
+            ),
         ];
+        if balancer.policy().is_declared {
+            deployments[STABLE].rollout.set_min(1);
+        }
         let mut interval = tokio::time::interval(SCALING_INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Ok(Self {
@@ -174,6 +183,10 @@ impl<M: Protocol> Controller<M> {
             }
             Change::Discard => self.discard().await,
             Change::Scale(min, max) => self.scale((min, max)).await,
+            #[cfg(feature = "cli")]
+            Change::Declare { version, range, is_deploy } => {
+                self.declare(version, range, is_deploy)
+            }
             Change::Stop => self.stop().await,
         }
     }
@@ -182,6 +195,34 @@ impl<M: Protocol> Controller<M> {
         let spec = self.store(&version)?;
         self.deploy(STABLE, Some(version.clone())).await?;
         (self.spec, self.current[STABLE]) = (spec, self.history.number(&version));
+        Ok(())
+    }
+
+    /// Replicas that were started by hand are replaced as room allows, which may take until all nodes have been replaced.
+    #[cfg(feature = "cli")]
+    fn declare(
+        &mut self,
+        version: Version,
+        range: (usize, usize),
+        is_deploy: bool,
+    ) -> Result<(), ServiceError> {
+        check_range(range.0, range.1).map_err(ServiceError::Setting)?;
+        let running = self.deployments[STABLE].rollout.version().cloned();
+        let version = match running.filter(Version::is_declared) {
+            Some(running) if is_deploy => {
+                self.history.renumber(&running);
+                running
+            }
+            Some(running) => running,
+            None => {
+                self.spec = self.store(&version)?;
+                self.history.add(&version);
+                version
+            }
+        };
+        self.current[STABLE] = self.history.number(&version);
+        self.set_range(range);
+        self.deployments[STABLE].declare(version);
         Ok(())
     }
 

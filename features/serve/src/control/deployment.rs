@@ -34,7 +34,7 @@ pub(crate) enum Event<M> {
 
 pub(crate) struct Deployment<M> {
     pub(crate) rollout: Rollout<Version>,
-    /// At most four for each replica.
+    /// At most four for each replica, and one for each health check.
     pub(crate) events: mpsc::UnboundedReceiver<Event<M>>,
     pub(crate) last_failure: Option<(SystemTime, String)>,
     sender: mpsc::UnboundedSender<Event<M>>,
@@ -48,6 +48,9 @@ pub(crate) struct Deployment<M> {
     ready: BTreeMap<u64, Replica<M>>,
     /// With the time at which each is stopped even if it is in use.
     draining: BTreeMap<u64, (Replica<M>, Duration)>,
+    /// Whether a replica has been ended for its health checks, and its replacement may still come.
+    awaits_replacement: bool,
+    request_timeout: Duration,
     began: Instant,
 }
 
@@ -57,6 +60,7 @@ impl<M: Protocol> Deployment<M> {
         scaling: Scaling,
         home: Arc<Home<M>>,
         pool: Arc<Pool<M>>,
+        request_timeout: Duration,
     ) -> Self {
         let (sender, events) = mpsc::unbounded_channel();
         let (rollout, mut scaler) = (Rollout::new(scaling.min), Scaler::new(scaling));
@@ -77,8 +81,18 @@ impl<M: Protocol> Deployment<M> {
             pool,
             ready,
             draining,
+            awaits_replacement: false,
+            request_timeout,
             began,
         }
+    }
+
+    /// Continues with what the nodes have declared. A service that sleeps wakes up, so that its routes become known.
+    #[cfg(feature = "cli")]
+    pub(crate) fn declare(&mut self, version: Version) {
+        self.rollout.resume(Some(version), self.rollout.last_number());
+        self.rollout.set_min(1);
+        self.scaler.keep(self.began.elapsed(), 1);
     }
 
     /// Ends a scaling interval, given the demand of other nodes.
@@ -89,6 +103,8 @@ impl<M: Protocol> Deployment<M> {
 
     pub(crate) fn handle(&mut self, event: Event<M>) {
         let (service, now) = (&self.home.service, self.began.elapsed());
+        self.awaits_replacement &=
+            !matches!(event, Event::Started(..) | Event::StartFailed(_, StartError::NoRoom(_)));
         match event {
             Event::Started(number, replica) => {
                 self.moving.take_if(|it| it.replacement == number);
@@ -100,6 +116,10 @@ impl<M: Protocol> Deployment<M> {
             {
                 self.call_off_move(&error.to_string());
             }
+            Event::StartFailed(number, StartError::Withdrawn) => self.rollout.ended(number, now),
+            Event::StartFailed(number, StartError::NoRoom(_)) if self.may_make_room() => {
+                self.rollout.make_room(number);
+            }
             Event::StartFailed(number, error) => {
                 // If the first replicas do not start, their caller gets the error.
                 let is_first = self.rollout.is_updating() && self.ready.is_empty();
@@ -107,11 +127,14 @@ impl<M: Protocol> Deployment<M> {
                     tracing::warn!(target: "mobula::serve", service, %error, "a replica did not start");
                 }
                 self.note_failure(error.to_string());
-                self.rollout.start_failed(number, error.to_string(), now);
                 if matches!(error, StartError::NoRoom(_)) {
+                    self.rollout.found_no_room(number, error.to_string(), now);
                     self.rollout.give_up_moves().into_iter().for_each(|it| self.retire(it, now));
+                } else {
+                    self.rollout.start_failed(number, error.to_string(), now);
                 }
             }
+            Event::Unhealthy(_, Ailment::Reported(_)) if self.needs_all_replicas() => {}
             Event::Unhealthy(number, ailment) => self.give_up(number, ailment),
             Event::Ended(number, exit) => {
                 if self.ready.remove(&number).is_some() && exit.is_abnormal() {
@@ -169,9 +192,26 @@ impl<M: Protocol> Deployment<M> {
         self.rollout.replicas().map(describe).collect()
     }
 
+    /// Whether an old replica may end before its replacement starts. The only one does so only for one of its own size,
+    /// which fits into its place.
+    fn may_make_room(&self) -> bool {
+        let Some(new) = self.rollout.version() else { return false };
+        self.rollout.in_the_way().any(|old| self.ready.len() > 1 || new.has_size_of(old))
+    }
+
+    /// Replicas that fail their checks together probably depend on something that is away. Those that have loaded can
+    /// serve as soon as it is back.
+    fn needs_all_replicas(&self) -> bool {
+        let (ready, wanted) = (self.ready.len(), self.scaler.wanted());
+        self.awaits_replacement && ready < wanted && ready <= wanted.div_ceil(2)
+    }
+
     fn retire(&mut self, number: u64, now: Duration) {
         if let Some(replica) = self.ready.remove(&number) {
-            self.draining.insert(number, (replica, now + DRAIN_TIMEOUT));
+            // If it makes room as the only one, all other requests wait for its end.
+            let is_awaited = self.ready.is_empty() && self.rollout.is_making_room();
+            let limit = if is_awaited { self.request_timeout / 2 } else { DRAIN_TIMEOUT };
+            self.draining.insert(number, (replica, now + limit.min(DRAIN_TIMEOUT)));
         }
     }
 
@@ -182,8 +222,10 @@ impl<M: Protocol> Deployment<M> {
 
     /// Replaces a replica at once. Unless it hangs, it may finish its open requests.
     fn give_up(&mut self, number: u64, ailment: Ailment) {
-        let draining = || self.draining.remove(&number).map(|(replica, _)| replica);
+        let is_hung = matches!(ailment, Ailment::Hung);
+        let draining = || is_hung.then(|| self.draining.remove(&number)).flatten().map(|it| it.0);
         let Some(replica) = self.ready.remove(&number).or_else(draining) else { return };
+        self.awaits_replacement = true;
         let timeout = self.pool.health_check.get().and_then(|check| check.timeout);
         let (now, timeout) = (self.began.elapsed(), timeout.unwrap_or_default());
         let reason = match ailment {

@@ -213,7 +213,7 @@ impl<M: Protocol> Follower<M> {
         if roster.is_stopped {
             balancer.close();
         } else {
-            balancer.change_policy(|policy| *policy = roster.policy);
+            balancer.change_policy(|policy| policy.follow(roster.policy));
         }
         self.is_stopped = roster.is_stopped;
         let first = self.controller.as_ref().and_then(|controller| node_of(&self.node, controller));

@@ -48,6 +48,13 @@ impl History {
         }
     }
 
+    /// Gives the next number to a version that stands for something else now.
+    #[cfg(feature = "cli")]
+    pub(crate) fn renumber(&mut self, version: &Version) {
+        self.versions.retain(|(known, _)| known != version);
+        self.add(version);
+    }
+
     pub(crate) fn listing<M: Protocol>(
         &mut self,
         deployments: &[Deployment<M>; 2],

@@ -13,6 +13,14 @@ pub(crate) enum Change {
     Discard,
     /// The least and the most replicas.
     Scale(usize, usize),
+    /// Returns to what the nodes have declared, and waits for nothing.
+    #[cfg(feature = "cli")]
+    Declare {
+        version: Version,
+        range: (usize, usize),
+        /// Whether the nodes have declared something else before.
+        is_deploy: bool,
+    },
     Stop,
 }
 

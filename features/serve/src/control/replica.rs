@@ -1,15 +1,19 @@
-//! Starts one replica, and notes where it runs.
+//! Finds room for one replica, starts it, and notes where it runs.
+
+use std::collections::VecDeque;
 
 use mobula_actors::demand::Place;
 use mobula_actors::id::NodeId;
-use mobula_actors::{ActorRef, Protocol, SpawnError};
+use mobula_actors::{ActorRef, CallError, Lost, Protocol, SpawnError};
+use mobula_node::extension::{ENDED_FOR_MEMORY, REFUSED_FOR_MEMORY};
 use mobula_node::{WeakNode, extension};
 use mobula_supervision::TreeError;
 use thiserror::Error;
 
 use crate::balance::health::Checks;
+use crate::control::declarers::{self, Offer};
 use crate::control::home::Home;
-use crate::control::version::{ReplicaSpec, Version};
+use crate::control::version::Version;
 use crate::serving::{Movable, Serving};
 
 pub(crate) struct Replica<M> {
@@ -26,6 +30,9 @@ pub(crate) enum StartError {
     NoRoom(String),
     #[error("the service or its node has stopped")]
     Stopped,
+    /// Nothing has failed, but the nodes have changed.
+    #[error("the start was withdrawn")]
+    Withdrawn,
     #[error("{0}")]
     Failed(String),
 }
@@ -38,16 +45,29 @@ impl<M: Protocol> Replica<M> {
         version: &Version,
         target: Option<NodeId>,
     ) -> Result<Self, StartError> {
-        let spec = version.spec(&home.node.upgrade().ok_or(StartError::Stopped)?);
-        let spec = spec.map_err(StartError::Failed)?;
-        let spec = target.into_iter().fold(spec, ReplicaSpec::only_on);
-        let actor = home.tree.supervisor.spawn(id, spec).await.map_err(|error| match error {
-            TreeError::Start(SpawnError::NoCapacity(why)) => StartError::NoRoom(why),
-            TreeError::Stopped => StartError::Stopped,
-            error => StartError::Failed(error.to_string()),
-        })?;
+        let node = home.node.upgrade().ok_or(StartError::Stopped)?;
+        let offers = declarers::offers(node, &home.service, version).await;
+        let actor = match target {
+            Some(target) => {
+                let offer = offers.iter().find(|offer| offer.nodes.contains(&target));
+                let offer = offer.ok_or_else(|| StartError::NoRoom("it does not fit".into()))?;
+                spawn(home, &id, offer, Attempt::On(target)).await?
+            }
+            None => tokio::select! {
+                biased;
+                placed = place(home, &id, &offers) => placed?,
+                () = declarers::outdated(&home.node, &home.service, version, &offers) => {
+                    home.tree.dismiss(&id).await;
+                    return Err(StartError::Withdrawn);
+                }
+            },
+        };
         let replica = Self::of_child(home, actor, version);
-        replica.announce(home).await;
+        if !replica.announce(home).await {
+            // Its node may not wait for it any more, and would take its first requests along.
+            home.tree.dismiss(&id).await;
+            return Err(StartError::Withdrawn);
+        }
         Ok(replica)
     }
 
@@ -57,19 +77,102 @@ impl<M: Protocol> Replica<M> {
         Self { actor, node, is_movable, checks: None }
     }
 
-    /// Makes a drain of another node wait for this replica.
-    pub(super) fn announce(&self, home: &Home<M>) -> impl Future<Output = ()> + Send + use<M> {
+    /// Makes a drain of another node wait for this replica. Returns `false` if that drain has begun already.
+    pub(super) fn announce(&self, home: &Home<M>) -> impl Future<Output = bool> + Send + use<M> {
         let host = self.node.filter(|&node| self.is_movable && Some(node) != home.here);
         let serving = host.and_then(|host| home.node.upgrade()?.extension_on::<Serving>(host));
         let replica = self.actor.id();
         async move {
-            let Some(serving) = serving else { return };
+            let Some(serving) = serving else { return true };
             // A node without this part refuses, and its drain does not wait.
-            let _ = serving.call(|reply| Movable(replica, reply)).await;
+            let announced = serving.call(|reply| Movable(replica, reply)).await;
+            !matches!(announced, Err(CallError::Unknown(Lost::Dropped)))
         }
     }
 }
 
-pub(super) fn node_of<M: Protocol>(here: &WeakNode, actor: &ActorRef<M>) -> Option<NodeId> {
+/// Where one attempt looks for room.
+#[derive(Clone, Copy)]
+enum Attempt {
+    On(NodeId),
+    Anywhere,
+    /// It also waits until there is room, which an autoscaler can provide.
+    Patient,
+}
+
+/// Starts a replica with the first offer that works, or else waits for room.
+async fn place<M: Protocol>(
+    home: &Home<M>,
+    id: &str,
+    offers: &[Offer],
+) -> Result<ActorRef<M>, StartError> {
+    let mut attempts = VecDeque::new();
+    for offer in offers.iter().filter(|offer| offers.len() > 1 || !offer.is_exclusive) {
+        match offer.is_exclusive {
+            true => attempts.push_back((offer, Attempt::Anywhere)),
+            false => attempts.extend(on_each_node(offer)),
+        }
+    }
+    let newest = offers.iter().find(|offer| offer.is_exclusive);
+    attempts.extend(newest.map(|offer| (offer, Attempt::Patient)));
+    let mut error = StartError::NoRoom("no node that stays has declared the service".into());
+    while let Some((offer, attempt)) = attempts.pop_front() {
+        if matches!((attempt, &error), (Attempt::Patient, StartError::Failed(_))) {
+            break;
+        }
+        match spawn(home, id, offer, attempt).await {
+            Ok(actor) => return Ok(actor),
+            // Only a node itself knows what is really used there, so each one is asked.
+            Err(StartError::NoRoom(why))
+                if !matches!(attempt, Attempt::On(_)) && is_refusal(&why) =>
+            {
+                on_each_node(offer).for_each(|attempt| attempts.push_front(attempt));
+                error = StartError::NoRoom(why);
+            }
+            // A lack of room says less than the failure before it.
+            Err(StartError::NoRoom(_)) if has_cause(&error) => {}
+            Err(failure) => error = failure,
+        }
+    }
+    Err(error)
+}
+
+fn on_each_node(offer: &Offer) -> impl Iterator<Item = (&Offer, Attempt)> {
+    let may_move = offer.version.settings().place == Place::Anywhere;
+    offer.nodes.iter().filter(move |_| may_move).map(move |node| (offer, Attempt::On(*node)))
+}
+
+fn has_cause(error: &StartError) -> bool {
+    !matches!(error, StartError::NoRoom(why) if !is_refusal(why))
+}
+
+async fn spawn<M: Protocol>(
+    home: &Home<M>,
+    id: &str,
+    offer: &Offer,
+    attempt: Attempt,
+) -> Result<ActorRef<M>, StartError> {
+    let spec = offer.version.spec(&home.node.upgrade().ok_or(StartError::Stopped)?);
+    let spec = spec.map_err(StartError::Failed)?;
+    let spec = match attempt {
+        Attempt::On(node) => spec.without_waiting(Some(node)),
+        Attempt::Anywhere => spec.without_waiting(None),
+        Attempt::Patient => spec,
+    };
+    home.tree.supervisor.spawn(id, spec).await.map_err(|error| match error {
+        TreeError::Start(SpawnError::NoCapacity(why)) => StartError::NoRoom(why),
+        TreeError::Stopped => StartError::Stopped,
+        error => match error.to_string() {
+            why if is_refusal(&why) || why.contains(ENDED_FOR_MEMORY) => StartError::NoRoom(why),
+            why => StartError::Failed(why),
+        },
+    })
+}
+
+fn is_refusal(why: &str) -> bool {
+    why.contains(REFUSED_FOR_MEMORY)
+}
+
+pub(crate) fn node_of<M: Protocol>(here: &WeakNode, actor: &ActorRef<M>) -> Option<NodeId> {
     Some(actor.address(&extension::carrier(&here.upgrade()?)?)?.node)
 }

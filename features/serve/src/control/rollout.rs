@@ -2,8 +2,8 @@
 //!
 //! Replicas that have to move are all replaced at the same time.
 //!
-//! - **RU-1** A replica is retired only while more than the wanted number take requests, or when it has to
-//!   move, there is no room for its replacement, and another one stays.
+//! - **RU-1** While there is room, a replica is retired only if more than the wanted number take requests. Otherwise
+//!   outdated ones are retired one at a time, and one that has to move is retired if another one stays.
 //! - **RU-2** While the wanted number stays the same and no replica has to move, an update runs at
 //!   most one replica more than that number.
 //! - **RU-3** An update ends on one version: the new one, or the previous one after
@@ -57,6 +57,8 @@ pub(crate) struct Rollout<V> {
     replicas: BTreeMap<u64, (V, Phase)>,
     /// The number of ready replicas that an update must reach.
     min: usize,
+    /// How many replicas there is room for, once the replacement of an outdated one has found none.
+    room: Option<usize>,
     last_number: u64,
     failures_in_a_row: u32,
     /// No replica is started before this time.
@@ -76,6 +78,7 @@ impl<V: Clone + PartialEq> Rollout<V> {
             result: None,
             replicas: BTreeMap::new(),
             min: min.max(1),
+            room: None,
             last_number: 0,
             failures_in_a_row: 0,
             paused_until: Duration::ZERO,
@@ -124,14 +127,13 @@ impl<V: Clone + PartialEq> Rollout<V> {
     pub(crate) fn deploy(&mut self, version: Option<V>) {
         let previous = std::mem::replace(&mut self.version, version);
         self.update = Some(Update { previous, failures: 0 });
-        self.result = None;
+        (self.result, self.room) = (None, None);
         // The failures of the previous version say nothing about this one.
         self.failures_in_a_row = 0;
         self.paused_until = Duration::ZERO;
     }
 
-    /// Continues for an earlier controller, with a version that has run before. Failed starts thus do not
-    /// give it up.
+    /// Continues with a version that failed starts do not give up, such as that of an earlier controller.
     pub(crate) fn resume(&mut self, version: Option<V>, last_number: u64) {
         (self.version, self.last_number) = (version, last_number);
     }
@@ -176,6 +178,21 @@ impl<V: Clone + PartialEq> Rollout<V> {
         moving.map(retire).collect()
     }
 
+    /// Returns the versions of the outdated replicas that could [make room](Self::make_room) and do not do so yet.
+    pub(crate) fn in_the_way(&self) -> impl Iterator<Item = &V> {
+        self.outdated_ready().filter(|_| self.room.is_none()).map(|(_, version)| version)
+    }
+
+    pub(crate) fn is_making_room(&self) -> bool {
+        self.room.is_some()
+    }
+
+    /// Withdraws a start that has found no room. From now on, each outdated replica ends before the next one starts.
+    pub(crate) fn make_room(&mut self, number: u64) {
+        self.replicas.remove(&number);
+        self.room = Some(self.replicas.len() - self.count(Phase::Starting));
+    }
+
     /// Returns the result of the last [`deploy`](Self::deploy) once it is known.
     pub(crate) fn take_result(&mut self) -> Option<Result<(), String>> {
         self.result.take()
@@ -188,14 +205,19 @@ impl<V: Clone + PartialEq> Rollout<V> {
         }
     }
 
-    pub(crate) fn start_failed(&mut self, number: u64, error: String, now: Duration) {
-        if self.replicas.remove(&number).map(|(version, _)| version) != self.version {
-            // Only failures of the current version count.
-            return;
+    /// Like [`start_failed`](Self::start_failed), but an update that can do without this replica goes on.
+    pub(crate) fn found_no_room(&mut self, number: u64, error: String, now: Duration) {
+        let needed = if self.has_outdated() { self.room.unwrap_or(usize::MAX) } else { self.min };
+        if self.replicas.len() <= needed {
+            self.start_failed(number, error, now);
+        } else {
+            self.pause_after(number, now);
         }
-        self.paused_until = now + BACKOFF.pause(self.failures_in_a_row);
-        self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
-        let Some(update) = &mut self.update else { return };
+    }
+
+    pub(crate) fn start_failed(&mut self, number: u64, error: String, now: Duration) {
+        let counts = self.pause_after(number, now);
+        let Some(update) = self.update.as_mut().filter(|_| counts) else { return };
         update.failures += 1;
         if update.failures >= FAILED_STARTS_MAX {
             // Replicas of the new version are outdated from now on, so `step` replaces them (RU-3).
@@ -220,7 +242,10 @@ impl<V: Clone + PartialEq> Rollout<V> {
             (Some(_), Some(_)) => (wanted.max(self.min), self.min),
             (Some(_), None) => (wanted, 0),
         };
+        self.room = self.room.filter(|_| self.has_outdated());
+        let wanted = self.room.map_or(wanted, |room| room.min(wanted));
         let mut actions = self.retire_surplus(wanted);
+        actions.extend(self.retire_for_room(wanted));
         if now >= self.paused_until {
             actions.extend((0..self.missing(wanted)).filter_map(|_| self.start_one()));
         }
@@ -229,6 +254,25 @@ impl<V: Clone + PartialEq> Rollout<V> {
             self.result = Some(Ok(()));
         }
         actions
+    }
+
+    /// Removes a replica that has not started. Returns whether it had the current version, whose failures alone count.
+    fn pause_after(&mut self, number: u64, now: Duration) -> bool {
+        let is_current = self.replicas.remove(&number).map(|(version, _)| version) == self.version;
+        if is_current {
+            self.paused_until = now + BACKOFF.pause(self.failures_in_a_row);
+            self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+        }
+        is_current
+    }
+
+    /// Retires the next outdated replica once the previous one has been replaced (RU-1).
+    fn retire_for_room(&mut self, wanted: usize) -> Option<Action<V>> {
+        let is_settled = self.count(Phase::Ready) == self.replicas.len();
+        self.room.filter(|_| is_settled && self.replicas.len() >= wanted)?;
+        let (number, _) = self.outdated_ready().next()?;
+        self.replicas.get_mut(&number)?.1 = Phase::Retiring;
+        Some(Action::Retire(number))
     }
 
     /// Retires moving and outdated replicas first, and then the youngest, whose caches are coldest.
@@ -253,9 +297,12 @@ impl<V: Clone + PartialEq> Rollout<V> {
     /// Returns how many replicas to start now (RU-2).
     fn missing(&self, wanted: usize) -> usize {
         // The extra replica may need the resources that a retiring one still holds.
-        let extra = usize::from(self.has_outdated() && self.count(Phase::Retiring) == 0);
-        let starting = self.count(Phase::Starting);
-        let missing = (wanted + extra).saturating_sub(self.count(Phase::Ready) + starting);
+        let (starting, retiring) = (self.count(Phase::Starting), self.count(Phase::Retiring));
+        let places = match self.room {
+            Some(_) => wanted.saturating_sub(retiring),
+            None => wanted + usize::from(self.has_outdated() && retiring == 0),
+        };
+        let missing = places.saturating_sub(self.count(Phase::Ready) + starting);
         // While starts fail, try one at a time.
         if self.failures_in_a_row > 0 { missing.min(usize::from(starting == 0)) } else { missing }
     }
@@ -269,6 +316,12 @@ impl<V: Clone + PartialEq> Rollout<V> {
 
     fn has_outdated(&self) -> bool {
         self.replicas.values().any(|(version, _)| Some(version) != self.version.as_ref())
+    }
+
+    fn outdated_ready(&self) -> impl Iterator<Item = (u64, &V)> {
+        let ready = self.replicas().filter(|(.., phase)| *phase == Phase::Ready);
+        let ready = ready.map(|(number, version, _)| (number, version));
+        ready.filter(|(_, version)| Some(*version) != self.version.as_ref())
     }
 
     fn count(&self, phase: Phase) -> usize {
@@ -288,13 +341,16 @@ mod tests {
         now: Duration,
         /// A version of which half the starts fail.
         unreliable: u32,
+        /// How many replicas fit at a time.
+        room: usize,
     }
 
     impl Simulation {
         fn new(seed: u64) -> Self {
             let rollout = Rollout::new(1);
             let random = fastrand::Rng::with_seed(seed);
-            Self { rollout, random, pending: Vec::new(), now: Duration::ZERO, unreliable: 0 }
+            let (pending, now) = (Vec::new(), Duration::ZERO);
+            Self { rollout, random, pending, now, unreliable: 0, room: usize::MAX }
         }
 
         fn step(&mut self, wanted: usize) {
@@ -302,7 +358,12 @@ mod tests {
             self.random.shuffle(&mut self.pending);
             match self.pending.pop_if(|_| self.random.bool()) {
                 Some(Action::Start(number, version)) => {
-                    if version == self.unreliable && self.random.bool() {
+                    let running = self.rollout.replicas.len() - self.rollout.count(Phase::Starting);
+                    if running >= self.room && self.rollout.in_the_way().next().is_some() {
+                        self.rollout.make_room(number);
+                    } else if running >= self.room {
+                        self.rollout.found_no_room(number, "full".into(), self.now);
+                    } else if version == self.unreliable && self.random.bool() {
                         self.rollout.start_failed(number, "failed".into(), self.now);
                     } else {
                         self.rollout.started(number);
@@ -340,6 +401,30 @@ mod tests {
             rolled_back += u32::from(failed);
         }
         assert!((10..90).contains(&rolled_back));
+    }
+
+    /// RU-1, RU-3.
+    #[test]
+    fn on_full_machines_an_update_replaces_one_replica_at_a_time() {
+        for seed in 0..100 {
+            let mut simulation = Simulation::new(seed);
+            simulation.room = seed as usize % 5 + 1;
+            let (room, wanted) = (simulation.room, simulation.room + seed as usize % 3);
+            simulation.rollout.deploy(Some(1));
+            (0..100).for_each(|_| simulation.step(wanted));
+            assert_eq!(simulation.rollout.take_result(), Some(Ok(())), "seed {seed}");
+            simulation.unreliable = if seed < 50 { 0 } else { 2 };
+            simulation.rollout.deploy(Some(2));
+            for _ in 0..400 {
+                simulation.step(wanted);
+                assert!(simulation.rollout.count(Phase::Ready) + 1 >= room, "seed {seed}");
+            }
+            let failed = simulation.rollout.take_result().unwrap().is_err();
+            assert!(!failed || simulation.unreliable == 2, "seed {seed}");
+            let ready = simulation.rollout.replicas().filter(|(.., phase)| *phase == Phase::Ready);
+            let versions = Vec::from_iter(ready.map(|(_, version, _)| *version));
+            assert_eq!(versions, vec![if failed { 1 } else { 2 }; room], "seed {seed}");
+        }
     }
 
     #[test]

@@ -198,6 +198,12 @@ fn name_of(service: &str) -> String {
     format!("service:{service}")
 }
 
+/// Returns the service whose tree has this name.
+#[cfg(feature = "cli")]
+pub(crate) fn service_of(tree: &str) -> Option<&str> {
+    tree.strip_prefix(&name_of(""))
+}
+
 fn refusal(error: SuperviseError) -> ServiceError {
     match error {
         SuperviseError::Name(error) => ServiceError::Name(error),

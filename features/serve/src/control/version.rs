@@ -1,5 +1,6 @@
 //! The spec of a replica, and the form in which standbys store it.
 
+use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,8 @@ use crate::limits::STORED_ARGS_BYTES_MAX;
 const WAIT_FOR_VICTIMS: Duration = PREEMPTION_TIMEOUT.saturating_add(Duration::from_secs(5));
 /// How long a replica that need not move waits for room on an emptier node.
 const WAIT_FOR_ROOM: Duration = Duration::from_millis(200);
+/// The id of a spec that only stands for what each node [has declared](super::declarers).
+const DECLARED_ID: u64 = u64::MAX;
 
 /// The spec of a replica, with the type of its actor erased. Only clones are equal.
 #[derive(Clone)]
@@ -47,10 +50,38 @@ impl Version {
         Self::Given(Arc::new(spec.restart(Restart::Temporary).into_seed()))
     }
 
+    /// Returns a version whose replicas run what their own node has declared.
+    #[cfg(feature = "cli")]
+    pub(crate) fn into_declared(self, node: &Node) -> Result<Self, ServiceError> {
+        Ok(StoredSpec { id: DECLARED_ID, ..self.store(node)? }.version())
+    }
+
+    pub(crate) fn is_declared(&self) -> bool {
+        matches!(self, Self::Stored(spec) if spec.id == DECLARED_ID)
+    }
+
+    /// Whether a replica reserves as much as one of `other`, on the same nodes.
+    pub(crate) fn has_size_of(&self, other: &Self) -> bool {
+        let size = |version: &Self| {
+            let demand = &version.settings().demand;
+            let resources = Vec::from_iter(demand.resources().map(|(it, n)| (it.to_owned(), n)));
+            let amounts = (demand.cpu_milli, demand.gpu_milli, demand.memory_bytes);
+            (amounts, resources, BTreeSet::from_iter(demand.required_labels.clone()))
+        };
+        size(self) == size(other)
+    }
+
     pub(crate) fn settings(&self) -> &Settings {
         match self {
             Self::Given(spec) => &spec.1,
             Self::Stored(spec) => &spec.settings,
+        }
+    }
+
+    pub(crate) fn kind(&self) -> &str {
+        match self {
+            Self::Given(spec) => spec.0.kind(),
+            Self::Stored(spec) => &spec.kind,
         }
     }
 
@@ -64,12 +95,8 @@ impl Version {
 
     /// Whether a member seems able to start a further replica. Only it knows its devices and resources.
     pub(crate) fn fits(&self, member: &Member) -> bool {
-        let kind = match self {
-            Self::Given(spec) => spec.0.kind(),
-            Self::Stored(spec) => &spec.kind,
-        };
         let (demand, has_label) = (&self.settings().demand, |label| member.labels.contains(label));
-        member.kinds.iter().any(|hosted| hosted == kind)
+        member.kinds.iter().any(|hosted| hosted == self.kind())
             && demand.required_labels.iter().all(has_label)
             && !demand.forbidden_labels.iter().any(has_label)
             && member.cpu_milli.1 >= demand.cpu_milli.into()
@@ -114,7 +141,7 @@ impl Version {
             ));
         }
         Ok(StoredSpec {
-            id: fastrand::u64(..),
+            id: if self.is_declared() { DECLARED_ID } else { fastrand::u64(..) },
             kind: seed.kind().to_owned(),
             encoded_by: carrier.node(),
             args: extension::args_for_all(node, args.head),
@@ -124,9 +151,10 @@ impl Version {
 }
 
 impl<M> ReplicaSpec<M> {
-    /// Starts the replica on this node, if that has room now.
-    pub(crate) fn only_on(mut self, node: NodeId) -> Self {
-        (self.1.place, self.1.placed_within) = (Place::On(node), Some(WAIT_FOR_ROOM));
+    /// Starts the replica only if there is room now: on this node, or else wherever the spec allows.
+    pub(crate) fn without_waiting(mut self, node: Option<NodeId>) -> Self {
+        self.1.place = node.map_or(self.1.place, Place::On);
+        self.1.placed_within = Some(WAIT_FOR_ROOM);
         self
     }
 }

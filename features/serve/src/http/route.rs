@@ -1,6 +1,7 @@
 //! What all requests of one route to a service share.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use axum::extract::Request;
 use axum::response::Response;
@@ -9,6 +10,7 @@ use mobula_http::HttpError;
 
 use crate::balance::Balancer;
 use crate::balance::options::RequestOptions;
+use crate::balance::route_traffic::RouteTraffic;
 use crate::http::meter::RouteMeter;
 use crate::http::relay::Relay;
 use crate::service::Service;
@@ -19,12 +21,14 @@ pub(crate) struct Route<M, S> {
     pub(crate) state: S,
     defaults: RequestOptions,
     meter: Arc<RouteMeter>,
+    traffic: Arc<RouteTraffic>,
 }
 
 impl<M: Send + 'static, S: Send + Sync + 'static> Route<M, S> {
     pub(crate) fn new(path: &str, service: &Service<M>, state: S) -> Self {
         let (balancer, defaults) = (service.balancer.clone(), service.options);
-        Self { meter: RouteMeter::new(&balancer.name, path), balancer, state, defaults }
+        let (meter, traffic) = (RouteMeter::new(&balancer.name, path), balancer.routes.of(path));
+        Self { balancer, state, defaults, meter, traffic }
     }
 
     /// Answers requests with this method, or with any.
@@ -35,11 +39,14 @@ impl<M: Send + 'static, S: Send + Sync + 'static> Route<M, S> {
     ) -> MethodRouter {
         let route = Arc::new(self);
         let answer = move |request: Request| async move {
+            let arrived = SystemTime::now();
             let result = match RequestOptions::from_headers(request.headers()) {
                 Ok(options) => handler(route.clone(), options.or(route.defaults), request).await,
                 Err(error) => Err(error),
             };
-            route.meter.counted(result)
+            let response = route.meter.counted(result);
+            route.traffic.add(arrived, SystemTime::now(), response.status().is_server_error());
+            response
         };
         match method {
             Some(method) => on(method, answer),

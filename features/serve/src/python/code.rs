@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use mobula_actors::demand::Demand;
 use mobula_actors::{Actor, Context, Exit, Fault, Kind, Spec, kind};
+use mobula_command::declared::service_label;
 use mobula_environments::{CodeFiles, PythonCode};
 use mobula_node::extension::engine;
 use mobula_node::{Node, NodeBuilder};
@@ -14,16 +16,19 @@ use serde::{Deserialize, Serialize};
 
 use super::class::ClassMsg;
 use super::deployment::Plan;
-use super::servers;
+use super::keeper::ServiceKeeper;
 use super::settings::Interface;
+use super::{declared, servers};
 use crate::control::version::Version;
-use crate::limits::SCALING_INTERVAL;
-use crate::sidecar::{ProxyMsg, ServerCommand, Sidecar, with_server_timeouts};
+use crate::limits::{DRAIN_TIMEOUT, SCALING_INTERVAL, SERVER_STOP_TIMEOUT};
+use crate::sidecar::{ProxyMsg, ServerCommand, Sidecar};
 
 /// The kind of the replicas of a class. The nodes that host it run Python services.
 pub(crate) const REPLICA: &str = "mobula.code.replica";
 /// How long a replica waits until the code of its detached service has reached its node.
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a server may take to end after it has been killed.
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Code {
@@ -76,7 +81,27 @@ impl Code {
         Ok(copy)
     }
 
-    pub(crate) fn version(&self, plan: &Plan) -> Result<Version, Fault> {
+    /// Whether it stands for what each node has declared under this name.
+    pub(crate) fn is_declared(&self, service: &str) -> bool {
+        self.id == declared::code_id(service)
+    }
+
+    pub(crate) fn version(&self, node: &Node, plan: &Plan) -> Result<Version, Fault> {
+        if !self.is_declared(&plan.name) {
+            return self.version_on(plan, None);
+        }
+        Ok(self.version_on(plan, Some(service_label(&plan.name)))?.into_declared(node)?)
+    }
+
+    /// Returns the spec of its replicas, for the nodes with this label.
+    pub(crate) fn version_on(&self, plan: &Plan, label: Option<String>) -> Result<Version, Fault> {
+        let mut demand = label.into_iter().fold(plan.needs.demand(), Demand::label);
+        if self.is_declared(&plan.name) {
+            demand = demand.spread(format!("replica-{:08x}", self.id as u32));
+        } else if *plan.settings.replicas.end() > 1 {
+            // Each version has a tag of its own, so that the replicas it replaces do not count.
+            demand = demand.spread(format!("replica-{:08x}", fastrand::u32(..)));
+        }
         let source = if plan.is_detached {
             Source::Copied(self.id)
         } else {
@@ -84,17 +109,15 @@ impl Code {
         };
         let command = match plan.interface {
             Interface::Class => {
-                return Ok(placed(Process::<ClassMsg, _>::hosted(REPLICA, source), plan));
+                return Ok(placed(Process::<ClassMsg, _>::hosted(REPLICA, source), demand, plan));
             }
             Interface::Asgi => servers::asgi(&plan.settings),
             Interface::Model => {
                 servers::model(&self.command, &plan.settings).map_err(Fault::new)?
             }
         };
-        Ok(placed(
-            with_server_timeouts(PythonServer::spec((source, plan.interface, command))),
-            plan,
-        ))
+        let spec = PythonServer::spec((source, plan.interface, command));
+        Ok(placed(spec.shutdown(stop_timeout(plan.interface) + KILL_TIMEOUT), demand, plan))
     }
 }
 
@@ -139,7 +162,8 @@ impl Actor for PythonServer {
         let node = Node::of(ctx)?;
         let (program, files) = source.program(&node, module).await?;
         drop(node);
-        Ok(Self { sidecar: Sidecar::launch(Some(program), files, &command, ctx).await? })
+        let sidecar = Sidecar::launch(Some(program), files, &command, stop_timeout(interface), ctx);
+        Ok(Self { sidecar: sidecar.await? })
     }
 
     async fn handle(&mut self, message: ProxyMsg, _: &mut Context<Self>) -> Result<(), Fault> {
@@ -152,18 +176,24 @@ impl Actor for PythonServer {
     }
 }
 
-fn placed<A: Kind<Args: Clone>>(spec: Spec<A>, plan: &Plan) -> Version {
-    let mut demand = plan.needs.demand();
-    if *plan.settings.replicas.end() > 1 {
-        // Each version has a tag of its own, so that the replicas it replaces do not count.
-        demand = demand.spread(format!("replica-{:08x}", fastrand::u32(..)));
-    }
+fn placed<A: Kind<Args: Clone>>(spec: Spec<A>, demand: Demand, plan: &Plan) -> Version {
     Version::of(spec.needs(demand).anywhere().start_timeout(plan.settings.start_timeout))
 }
 
+/// An application finishes its background tasks, and then limits the rest of its end by itself.
+fn stop_timeout(interface: Interface) -> Duration {
+    if interface == Interface::Asgi { DRAIN_TIMEOUT } else { SERVER_STOP_TIMEOUT }
+}
+
+/// OWD-1. The copy that another node has sent of its own declaration is never run.
 async fn copy_of(node: &Node, id: u64) -> PythonCode {
+    let declared = declared::name_of_code(node, id);
     loop {
-        if let Some(code) = Copies::get(node, id) {
+        let code = match &declared {
+            Some(name) => ServiceKeeper::declared_on(node, name).map(|it| it.code.clone()),
+            None => Copies::get(node, id),
+        };
+        if let Some(code) = code {
             return code.python.clone();
         }
         tokio::time::sleep(SCALING_INTERVAL).await;

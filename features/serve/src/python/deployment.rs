@@ -8,8 +8,10 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
+use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{Fault, NameError, Protocol};
 use mobula_command::Needs;
+use mobula_command::declared::service_label;
 use mobula_http::{HttpError, Listener, Metrics, Server};
 use mobula_node::Node;
 use serde::{Deserialize, Serialize};
@@ -22,6 +24,7 @@ use crate::balance::STABLE;
 use crate::balance::listing::Listing;
 use crate::balance::status::ServiceStatus;
 use crate::control::orders::Change;
+use crate::control::replica::node_of;
 use crate::control::version::Version;
 use crate::error::ServiceError;
 use crate::http::Http;
@@ -42,6 +45,13 @@ pub(crate) struct Plan {
     pub(crate) needs: Needs,
     /// Whether all nodes have a listener, and take over from each other.
     pub(crate) is_detached: bool,
+}
+
+impl Plan {
+    /// Whether some node has declared it, and only such nodes run it.
+    pub(crate) fn is_declared(&self) -> bool {
+        self.is_detached && self.needs.demand().required_labels.contains(&service_label(&self.name))
+    }
 }
 
 pub(crate) struct Deployment {
@@ -110,6 +120,11 @@ impl Deployment {
                 let _ = first_routes.set(Router::new().fallback(async || not_started()));
                 server.drain().await;
                 Err(match error {
+                    ServiceError::Name(NameError::Taken(_) | NameError::OtherProtocol(_))
+                        if plan.is_declared() =>
+                    {
+                        other_kind(&plan.name)
+                    }
                     ServiceError::Name(NameError::Taken(_)) => name_taken(&plan.name),
                     error => error.into(),
                 })
@@ -123,6 +138,22 @@ impl Deployment {
             Replicas::Class(service) => Ok(Class::describe(service).await?),
             Replicas::Server(_) => Ok(String::new()),
         }
+    }
+
+    /// Like [`describe`](Self::describe), for one of the [replicas](Self::replicas). Returns `None` if that does not answer.
+    pub(crate) async fn describe_replica(&self, replica: ActorId) -> Option<String> {
+        let Replicas::Class(service) = &self.replicas else { return Some(String::new()) };
+        let actors = service.balancer.pools[STABLE].actors();
+        let call = actors.iter().find(|actor| actor.id() == replica)?.call(ClassMsg::Describe);
+        call.timeout(self.plan.settings.timeout(self.plan.interface)).await.ok()
+    }
+
+    /// Returns the regular replicas that take requests, each with its node.
+    pub(crate) fn replicas(&self) -> Vec<(ActorId, NodeId)> {
+        with_service!(&self.replicas, service => {
+            let actors = service.balancer.pools[STABLE].actors();
+            actors.iter().filter_map(|it| Some((it.id(), node_of(&service.node, it)?))).collect()
+        })
     }
 
     /// Serves the routes of a description, and returns them as lines for a terminal.
@@ -210,7 +241,11 @@ async fn start<M: Protocol>(
     plan: &Plan,
     service: ServiceBuilder<M>,
 ) -> Result<Service<M>, ServiceError> {
-    let service = if plan.is_detached { service.on_cluster() } else { service };
+    let service = match plan {
+        plan if plan.is_declared() => service.declared(),
+        Plan { is_detached: true, .. } => service.on_cluster(),
+        _ => service,
+    };
     let mut service = service.start(node).await?;
     service.options.affinity_wait = plan.settings.affinity_wait;
     Ok(service)
@@ -230,6 +265,13 @@ pub(crate) fn name_taken(name: &str) -> Fault {
     let remedy =
         "choose another with `name` or --name, or update or stop it with `mobula services`";
     Fault::new(format!("a service with the name {name} runs already: {remedy}"))
+}
+
+fn other_kind(name: &str) -> Fault {
+    Fault::new(format!(
+        "another kind of service with the name {name} runs already, and a class cannot turn into an application \
+         or back: declare it with another `name`, or stop that one"
+    ))
 }
 
 fn not_started() -> HttpError {

@@ -7,6 +7,7 @@ use std::time::Instant;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{CallError, DEADLINE_MAX, Fault, SpawnBoxed, Why};
 use mobula_command::Needs;
+use mobula_command::declared::Terms;
 use mobula_environments::DriverRequest;
 use mobula_node::{Node, NodeBuilder};
 use serde::Deserialize;
@@ -15,15 +16,18 @@ use tokio::runtime::Handle;
 
 use super::calls::{self, Call};
 use super::code::{self, Code};
+use super::declared::declare;
 use super::deployment::Plan;
 use super::keeper::message::{KeeperMsg, Order};
 use super::keeper::{KeptService, ServiceKeeper, nodes};
+use super::overview::Overview;
 use super::servers;
 use super::settings::{Interface, Settings};
 use crate::balance::hash;
 use crate::limits::{SCALING_INTERVAL, TAKE_OVER_TIMEOUT};
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Request {
     name: String,
     action: Action,
@@ -49,11 +53,13 @@ enum Action {
     Status,
     /// Returns the names of all services.
     List,
+    Overview,
     Stop,
     Call(Call),
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Start {
     interface: Interface,
     settings: Given,
@@ -61,6 +67,9 @@ struct Start {
     is_detached: bool,
     #[serde(default)]
     token: Option<String>,
+    /// Set if this node has declared the service.
+    #[serde(default)]
+    declared: Option<Terms>,
 }
 
 #[derive(Deserialize)]
@@ -118,6 +127,7 @@ pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String
             Action::Rollback => Order::Rollback,
             Action::Scale(min, max) => Order::Scale(min, max),
             Action::List => return Ok(json!(nodes::services(&request.node).await?).to_string()),
+            Action::Overview => return Ok(json!(Overview::of(&request.node).await).to_string()),
             Action::Status => Order::Status,
             Action::Stop => Order::Stop,
         };
@@ -127,7 +137,7 @@ pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String
 
 impl Start {
     async fn run(self, request: &DriverRequest, name: String, code: Code) -> Result<String, Fault> {
-        let Self { interface, settings, needs, is_detached, token } = self;
+        let Self { interface, settings, needs, is_detached, token, declared } = self;
         let mut settings = match settings {
             Given::Flags(flags) => Settings::of_flags(flags)?,
             Given::Parsed(settings) => *settings,
@@ -138,6 +148,9 @@ impl Start {
         }
         let (key, plan) =
             (format!("service {name}"), Plan { name, interface, settings, needs, is_detached });
+        if let Some(terms) = declared {
+            return declare(&request.node, plan, code, terms).await.map(|()| "null".into());
+        }
         if is_detached {
             return start_detached(&request.node, &plan, code).await;
         }
@@ -173,7 +186,7 @@ async fn start_detached(node: &Node, plan: &Plan, code: Code) -> Result<String, 
 }
 
 /// Hands an order to the node that controls the service, and waits for a take-over if there is one.
-async fn deliver(node: &Node, name: &str, order: Order) -> Result<String, Fault> {
+pub(super) async fn deliver(node: &Node, name: &str, order: Order) -> Result<String, Fault> {
     if let Some(kept) = ServiceKeeper::of(node)?.get(name).filter(|kept| kept.is_in_control()) {
         // An interrupt must not leave the change half done.
         return tokio::spawn(async move { kept.obey(order).await }).await?;

@@ -155,6 +155,14 @@ impl Settings {
         })
     }
 
+    pub(crate) fn port(&self) -> &str {
+        self.listen.rsplit(':').next().unwrap_or_default()
+    }
+
+    pub(crate) fn range(&self) -> (usize, usize) {
+        (*self.replicas.start(), *self.replicas.end())
+    }
+
     pub(crate) fn has_tls(&self) -> bool {
         self.tls_cert.is_some()
     }

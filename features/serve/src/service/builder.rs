@@ -63,9 +63,10 @@ impl<M: Protocol> ServiceBuilder<M> {
         self
     }
 
-    /// Sends each replica this message every 2 s, and replaces one that answers with an error, or not
-    /// [in time](Self::health_timeout) because a handler hangs. A replica that has missed the deadline
-    /// of a request gets no others until it has answered the message.
+    /// Sends each replica this message every 2 s, and replaces one that answers with an error three times in a row,
+    /// or not [in time](Self::health_timeout) because a handler hangs. If many answer with errors, half of the
+    /// replicas stay until the others have been replaced. A replica that has missed the deadline of a request gets
+    /// no others until it has answered the message.
     ///
     /// ```
     /// # use mobula_actors::{Reply, protocol};
@@ -158,6 +159,13 @@ impl<M: Protocol> ServiceBuilder<M> {
             health_check: None,
             health_timeout: None,
         }
+    }
+
+    /// Makes it a service on the cluster that this node has [declared](Policy::is_declared).
+    #[cfg(feature = "cli")]
+    pub(crate) fn declared(mut self) -> Self {
+        self.policy.is_declared = true;
+        self.on_cluster()
     }
 
     fn check(&self) -> Result<(), String> {

@@ -14,10 +14,12 @@ mod upstream;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mobula_actors::wire::discarding;
 use mobula_actors::{Actor, Context, Exit, Fault, Spec, Why, kind};
 use mobula_resources::process::Program;
+use mobula_resources::process::roster::Roster;
 use tokio::sync::{oneshot, watch};
 
 pub use self::command::ServerCommand;
@@ -26,6 +28,7 @@ use self::message::Message;
 pub use self::message::ProxyMsg;
 use self::process::ServerProcess;
 use self::upstream::Upstream;
+use crate::limits::SERVER_STOP_TIMEOUT;
 
 /// An actor that runs an HTTP server in a child process, and forwards requests to it.
 ///
@@ -70,7 +73,7 @@ impl Actor for Sidecar {
     }
 
     async fn start(command: ServerCommand, ctx: &mut Context<Self>) -> Result<Self, Fault> {
-        Self::launch(None, (), &command, ctx).await
+        Self::launch(None, (), &command, SERVER_STOP_TIMEOUT, ctx).await
     }
 
     async fn handle(&mut self, message: ProxyMsg, _: &mut Context<Self>) -> Result<(), Fault> {
@@ -86,18 +89,20 @@ impl Actor for Sidecar {
 
 impl Sidecar {
     /// Starts the server. With a `launcher`, the words of the command are further arguments of that.
-    /// `files` is dropped when the server has ended.
+    /// `files` is dropped when the server has ended, for which it has `stop_timeout` after SIGTERM.
     pub(crate) async fn launch<A: Actor>(
         launcher: Option<Program>,
         files: impl Send + 'static,
         command: &ServerCommand,
+        stop_timeout: Duration,
         ctx: &mut Context<A>,
     ) -> Result<Self, Fault> {
         let mut process = ServerProcess::start(launcher, command, ctx).await?;
         process.become_ready().await?;
+        ctx.engine().attached::<Roster>().note_ready(process.id());
         let upstream = process.upstream.clone();
         let ((stop, stopped), (health, is_healthy)) = (oneshot::channel(), watch::channel(true));
-        let watch = process.watch(health, stopped, Box::new(ctx.ender()));
+        let watch = process.watch(health, stopped, stop_timeout, Box::new(ctx.ender()));
         ctx.outlast(tokio::spawn(async move {
             watch.await;
             drop(files);

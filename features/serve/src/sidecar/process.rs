@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::command::{KEY, PORT, SOCKET, ServerCommand};
 use super::progress::Progress;
 use super::upstream::{Address, Upstream};
-use crate::limits::{HEALTH_INTERVAL, SERVER_STOP_TIMEOUT};
+use crate::limits::HEALTH_INTERVAL;
 
 /// The shortest pause between two checks of a server that starts.
 const START_PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -72,6 +72,10 @@ impl ServerProcess {
         Ok(Self { upstream, child, command: command.clone(), memory_bytes, _folder: folder })
     }
 
+    pub(super) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Returns once the server is healthy. The spec of the actor limits the time.
     pub(super) async fn become_ready(&mut self) -> Result<(), Fault> {
         let (began, path) = (Instant::now(), self.command.health_path.as_deref());
@@ -95,6 +99,7 @@ impl ServerProcess {
         mut self,
         health: watch::Sender<bool>,
         stop: oneshot::Receiver<()>,
+        stop_timeout: Duration,
         end_actor: Box<dyn Fn(Exit) + Send + Sync>,
     ) {
         let group = self.child.group();
@@ -111,7 +116,7 @@ impl ServerProcess {
             asked = stop => {
                 if asked.is_ok() {
                     group.terminate();
-                    drop(timeout(SERVER_STOP_TIMEOUT, self.child.wait()).await);
+                    drop(timeout(stop_timeout, self.child.wait()).await);
                 }
                 None
             }

@@ -1,11 +1,11 @@
 //! The services that a node is told to run, with `--serve` and `--llm`.
 //!
-//! A declaration is the command line of `mobula serve` or `mobula llm`, which also parse and run it. Before
-//! a node joins, [`trial`] shows that it can load the service. Afterwards, [`reconciler`] starts the service on the
-//! cluster. Each replica loads the files of its own node, so replacing the nodes replaces the code.
+//! A declaration is the command line of `mobula serve` or `mobula llm`, which also parse it. Before a node joins, [`trial`]
+//! shows that it can load the service. The [`extension`] then labels the node with the version, and after [`handing_over`],
+//! `features/serve/src/python/declared` runs it.
 
-mod previous_release;
-pub(super) mod reconciler;
+pub(super) mod extension;
+mod handing_over;
 pub(super) mod trial;
 
 use std::path::Path;
@@ -14,6 +14,7 @@ use std::time::Duration;
 use clap::Parser;
 use mobula_actors::demand::Demand;
 use mobula_command::Needs;
+use mobula_command::declared::service_label;
 use mobula_node::NodeConfig;
 use mobula_node::check::Rehearsal;
 use serde::{Deserialize, Serialize};
@@ -25,7 +26,8 @@ use crate::error::{Context, Result};
 /// The variable by which a launcher tells one release of the files from another.
 pub(super) const RELEASE_VARIABLE: &str = "MOBULA_RELEASE";
 /// The flags that say what a replica reserves.
-const NEEDS: [&str; 6] = ["--cpus", "--cpu", "--gpus", "--memory", "--label", "--priority"];
+const NEEDS: [&str; 7] =
+    ["--cpus", "--cpu", "--gpus", "--memory", "--label", "--resource", "--priority"];
 /// The defaults of `--start-timeout`, and of `--timeout` for a class and for a model server.
 const START_TIMEOUT_S: f64 = 600.0;
 const TIMEOUT_S: f64 = 60.0;
@@ -45,12 +47,12 @@ pub(super) struct Declaration {
     pub(super) port: u16,
 }
 
-/// What tells one version of a declaration from another, by how it has to be applied.
+/// What tells one version of a declaration from another. Nodes of 0.4.0 compare its parts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fingerprint {
-    /// What a running service cannot change.
+    /// The flags that are not among the other fields.
     settings: [u8; 32],
-    /// Where a node reaches its own listener. It is one of the settings.
+    /// Where a node reaches its own listener.
     address: String,
     replicas: String,
     code: [u8; 32],
@@ -128,7 +130,7 @@ impl Declaration {
 
     /// The label of the nodes that have its files.
     pub(super) fn label(&self) -> String {
-        label_of(&self.name)
+        service_label(&self.name)
     }
 
     /// Returns the host on which it listens, if it names one.
@@ -240,8 +242,9 @@ pub(super) fn drain_seconds(services: &[Declaration]) -> Option<u64> {
     services.iter().map(|service| service.start_timeout().as_secs()).max()
 }
 
-fn label_of(service: &str) -> String {
-    format!("serves={service}")
+/// Returns the longest time for which a node loads services before it joins.
+pub(super) fn trial_time(services: &[Declaration]) -> Duration {
+    services.iter().map(Declaration::start_timeout).sum()
 }
 
 /// Returns this program as a command that cannot take the place of its node.

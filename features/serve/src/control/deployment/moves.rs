@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::FutureExt;
 use mobula_actors::id::NodeId;
 use mobula_actors::{ActorRef, Protocol, SpawnBoxed};
 use mobula_node::Member;
@@ -49,7 +50,7 @@ impl<M: Protocol> Deployment<M> {
             let child = self.home.tree.supervisor.child(&self.child_id(number));
             let Some((actor, version)) = child.zip(versions.get(&version)) else { continue };
             let replica = Replica::of_child(&self.home, actor, version);
-            Handle::current().spawn_boxed(replica.announce(&self.home));
+            Handle::current().spawn_boxed(replica.announce(&self.home).map(drop));
             self.add(number, replica);
             let phase = if is_retiring { Phase::Retiring } else { Phase::Ready };
             self.rollout.adopt(number, version.clone(), phase);

@@ -19,6 +19,7 @@ use crate::balance::STABLE;
 use crate::balance::status::VersionStatus;
 use crate::control::follower::GIVE_WAY_TIMEOUT;
 use crate::control::orders::Change;
+use crate::control::version::Version;
 use crate::error::ServiceError;
 use crate::limits::SCALING_INTERVAL;
 use crate::python::code::Code;
@@ -81,6 +82,37 @@ impl KeptService {
             let _ = self.stop().await;
         }
         launched
+    }
+
+    /// Starts a service that this node has declared, or joins it. Its routes are left to the caller.
+    pub(in crate::python) async fn start_or_join(&self) -> Result<&Deployment, Fault> {
+        let _turn = self.turn.lock().await;
+        let deployment = self.deploy().await;
+        self.has_ended.fetch_or(deployment.is_err(), Ordering::Relaxed);
+        deployment
+    }
+
+    /// Returns what the routes are made of, according to the controller.
+    pub(in crate::python) fn description(&self) -> Option<String> {
+        self.versions.lock().description.clone()
+    }
+
+    /// Tells the other nodes what the routes are made of, if this one controls the service.
+    pub(in crate::python) fn publish_description(&self, description: &str) {
+        if self.is_in_control() && self.description().as_deref() != Some(description) {
+            self.revise(|versions| versions.description = Some(description.to_owned()));
+        }
+    }
+
+    /// Takes over the versions of the controller, and starts nothing.
+    pub(super) fn store(&self, versions: Versions<Arc<Code>>) {
+        *self.versions.lock() = versions;
+    }
+
+    /// Ends the keeping of a service of which this node has only the code, and returns its versions.
+    pub(super) fn hand_over(&self) -> Versions<Arc<Code>> {
+        self.has_ended.store(true, Ordering::Relaxed);
+        self.versions.lock().clone()
     }
 
     pub(in crate::python) async fn obey(&self, order: Order) -> Result<String, Fault> {
@@ -150,7 +182,7 @@ impl KeptService {
         }
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(in crate::python) fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Relaxed)
             || self.deployment.get().is_some_and(Deployment::has_ended)
     }
@@ -179,7 +211,8 @@ impl KeptService {
     }
 
     async fn deploy(&self) -> Result<&Deployment, Fault> {
-        let version = self.versions.lock().current.version(&self.plan)?;
+        let code = self.versions.lock().current.clone();
+        let version = self.version_of(&code)?;
         let deployment = Deployment::start(&self.node()?, &self.plan, version).await?;
         Ok(self.deployment.get_or_init(|| deployment))
     }
@@ -190,14 +223,11 @@ impl KeptService {
             Order::Update(code) => self.update(self.propose(code).await?).await?,
             Order::Rollback => {
                 let previous = self.versions.lock().previous.clone();
-                self.update(
-                    previous.ok_or_else(|| Fault::new("the service has no earlier version"))?,
-                )
-                .await?;
+                self.update(previous.ok_or_else(|| self.no_earlier_version())?).await?;
             }
             Order::Canary(code, share) => {
                 let (share, code) = (checked_share(share)?, self.propose(code).await?);
-                deployment.change(Change::Canary(code.version(&self.plan)?, share)).await?;
+                deployment.change(Change::Canary(self.version_of(&code)?, share)).await?;
                 self.revise(|versions| versions.canary = Some(code));
             }
             Order::CanaryShare(share) => {
@@ -217,9 +247,33 @@ impl KeptService {
             Order::Discard => self.discard().await?,
             Order::Stop => self.stop().await?,
             Order::Scale(min, max) => deployment.change(Change::Scale(min, max)).await?,
+            Order::Declare { code, range, is_deploy } => {
+                if is_deploy || !self.versions.lock().current.is_declared(&self.plan.name) {
+                    self.discard().await?;
+                }
+                let code = self.propose(code).await?;
+                let version = self.version_of(&code)?;
+                deployment.change(Change::Declare { version, range, is_deploy }).await?;
+                // The files of an earlier declaration have gone with its nodes.
+                self.revise(|versions| (versions.current, versions.previous) = (code, None));
+            }
             Order::Status => {}
         }
         Ok(())
+    }
+
+    fn version_of(&self, code: &Code) -> Result<Version, Fault> {
+        code.version(&self.node()?, &self.plan)
+    }
+
+    fn no_earlier_version(&self) -> Fault {
+        Fault::new(match self.plan.is_declared() {
+            true => {
+                "each node runs the version that it declares, so roll the nodes back: with `kubectl rollout \
+                 undo`, or with `mobula up` and the earlier files"
+            }
+            false => "the service has no earlier version",
+        })
     }
 
     /// Makes code available to the nodes that may run it.
@@ -232,7 +286,7 @@ impl KeptService {
     }
 
     async fn update(&self, code: Arc<Code>) -> Result<(), Fault> {
-        self.deployment()?.change(Change::Update(code.version(&self.plan)?)).await?;
+        self.deployment()?.change(Change::Update(self.version_of(&code)?)).await?;
         self.revise(|versions| {
             versions.previous = Some(std::mem::replace(&mut versions.current, code))
         });
@@ -274,6 +328,9 @@ impl KeptService {
         let (status, (listing, share)) = (deployment.status(), deployment.listing());
         let version = listing.versions.iter().find(|version| version.pool == Some(STABLE));
         Ok(json!({
+            "is_declared": self.versions.lock().current.is_declared(&self.plan.name),
+            "hosts": Vec::from_iter(deployment.replicas().iter().map(|(_, it)| it.to_string())),
+            "last_failure": listing.last_failure.as_ref().map(|(_, reason)| reason),
             "url": deployment.server.url(),
             "interface": self.plan.interface,
             "stable": describe(status.stable),

@@ -3,7 +3,9 @@
 use mobula_actors::{Reply, protocol};
 use serde::{Deserialize, Serialize};
 
+use crate::control::version::StoredSpec;
 use crate::python::code::Code;
+use crate::python::settings::Interface;
 
 /// An answer as JSON, or an error.
 pub(in crate::python) type Outcome = Result<String, String>;
@@ -19,6 +21,8 @@ pub(in crate::python) enum KeeperMsg {
     Copy(String, Box<Versions<Code>>, Reply<Result<(), String>>),
     /// Asks for the names of the services that this node keeps.
     List(Reply<Vec<String>>),
+    /// Asks what this node has declared under a name.
+    Declaration(String, Reply<Option<NodeDeclaration>>),
 }
 // Because of this prefix, a sender needs the right to send code.
 protocol!(KeeperMsg = "mobula.code.services/1", cold);
@@ -34,6 +38,25 @@ pub(in crate::python) enum Order {
     Status,
     Stop,
     Scale(usize, usize),
+    /// Returns to what the nodes have declared.
+    Declare {
+        code: Code,
+        range: (usize, usize),
+        /// Whether the nodes have declared something else before.
+        is_deploy: bool,
+    },
+}
+
+/// What one node has declared.
+#[derive(Serialize, Deserialize)]
+pub(in crate::python) struct NodeDeclaration {
+    /// The spec of the replicas on the nodes with this version.
+    pub(in crate::python) spec: StoredSpec,
+    pub(in crate::python) interface: Interface,
+    pub(in crate::python) target: String,
+    pub(in crate::python) range: (usize, usize),
+    /// Why the node does not run it.
+    pub(in crate::python) problem: Option<String>,
 }
 
 /// The code that a service runs, or may have to run.

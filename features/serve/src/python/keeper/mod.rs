@@ -2,7 +2,8 @@
 //!
 //! An ordinary service is kept by the node of its script. A detached one is kept by all lasting nodes:
 //! one controls it and copies its versions to the others, also to those that join later. They are its
-//! standbys, and each has a listener. [`kept`] is one such service, and [`nodes`] finds the right keeper.
+//! standbys, and each has a listener. A [declared](super::declared) one is kept only by the nodes that declare it.
+//! [`kept`] is one such service, and [`nodes`] finds the right keeper.
 
 mod kept;
 pub(super) mod message;
@@ -16,6 +17,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, SpawnBoxed};
 use mobula_http::ListenError;
 use mobula_net::Verb;
+use mobula_node::extension::engine;
 use mobula_node::{Extension, Member, Node, WeakNode};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
@@ -25,7 +27,9 @@ use self::kept::COPY_TIMEOUT;
 pub(super) use self::kept::KeptService;
 use self::message::{KeeperMsg, Order, Outcome, Versions};
 use super::code::Code;
+use super::declared::{self, DeclaredService};
 use super::deployment::{Plan, name_taken};
+use crate::control::declarers::Declarers;
 
 /// How often a keeper looks for new nodes, and for services that have ended.
 const TENDING_INTERVAL: Duration = Duration::from_millis(250);
@@ -38,6 +42,7 @@ const ORPHAN_TIMEOUT: Duration = COPY_TIMEOUT.saturating_mul(2);
 pub(super) struct ServiceKeeper {
     node: Arc<OnceLock<WeakNode>>,
     services: Arc<Mutex<HashMap<String, Arc<KeptService>>>>,
+    declared: Arc<Mutex<HashMap<String, Arc<DeclaredService>>>>,
 }
 
 impl ServiceKeeper {
@@ -54,6 +59,46 @@ impl ServiceKeeper {
         let kept = self.insert(plan, Versions::new(code))?;
         kept.claim();
         Ok(kept)
+    }
+
+    /// Like [`add`](Self::add), for a service that this node declares. It continues with any versions that have arrived.
+    pub(super) fn add_declared(
+        &self,
+        service: &DeclaredService,
+    ) -> Result<Arc<KeptService>, Fault> {
+        let DeclaredService { plan, code, .. } = service;
+        if self.get(&plan.name).is_some() {
+            return Err(name_taken(&plan.name));
+        }
+        // The two would share the port, and get each other's requests.
+        let services = Vec::from_iter(self.services.lock().values().cloned());
+        let is_rival = |it: &&Arc<KeptService>| {
+            !it.has_ended() && !it.is_only_code() && it.plan.settings.port() == plan.settings.port()
+        };
+        if let Some(other) = services.iter().find(is_rival) {
+            let (other, port) = (&other.plan.name, plan.settings.port());
+            return Err(Fault::new(format!(
+                "the service {other} has the port {port}: stop it, or declare this one with its name"
+            )));
+        }
+        let arrived = self.get_code(&plan.name).map(|kept| kept.hand_over());
+        let kept =
+            self.insert(plan.clone(), arrived.unwrap_or_else(|| Versions::new(code.clone())))?;
+        kept.claim();
+        Ok(kept)
+    }
+
+    /// Records a declaration. Returns `false` if there is one with this name already.
+    pub(super) fn declare(&self, service: &Arc<DeclaredService>) -> bool {
+        let mut declared = self.declared.lock();
+        Arc::ptr_eq(
+            declared.entry(service.plan.name.clone()).or_insert_with(|| service.clone()),
+            service,
+        )
+    }
+
+    pub(super) fn declared_on(node: &Node, name: &str) -> Option<Arc<DeclaredService>> {
+        node.extension::<Self>()?.declared.lock().get(name).cloned()
     }
 
     /// Returns `None` if another node has to carry the order out.
@@ -133,18 +178,28 @@ impl ServiceKeeper {
 
     async fn copy(&self, plan: &str, versions: Versions<Code>) -> Result<(), Fault> {
         let (plan, node): (Plan, _) = (serde_json::from_str(plan)?, self.node()?);
+        let is_declared_here = declared::own_version(&node, &plan.name).is_some();
+        if plan.is_declared() && !is_declared_here && self.get(&plan.name).is_none() {
+            return Ok(());
+        }
         let mut copies = HashMap::new();
         for code in versions.codes() {
             copies.insert(code.id, code.clone().copy_to(&node).await?);
         }
         let versions = versions.map(|code| copies[&code.id].clone());
         let kept = match self.get_code(&plan.name) {
+            Some(kept) if is_declared_here && kept.plan.is_detached => kept,
             Some(kept) if kept.is_same_service(&versions) => kept,
             Some(kept) if !kept.is_only_code() => {
                 return Err(Fault::new(format!("another service named {} runs here", plan.name)));
             }
             _ => self.insert(plan, versions.clone())?,
         };
+        if is_declared_here {
+            // Its listener has the settings of its own declaration.
+            kept.store(versions);
+            return Ok(());
+        }
         kept.follow(versions).await
     }
 }
@@ -159,6 +214,7 @@ impl Extension for ServiceKeeper {
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
         self.node.get_or_init(|| node.clone());
+        engine(&self.node()?).attached::<Declarers>().0.get_or_init(|| declared::offers::ask_all);
         Ok(())
     }
 
@@ -171,6 +227,10 @@ impl Extension for ServiceKeeper {
                 }
                 KeeperMsg::Order(name, order, reply) => reply.send(keeper.obey(&name, order).await),
                 KeeperMsg::List(reply) => reply.send(keeper.names()),
+                KeeperMsg::Declaration(name, reply) => {
+                    let declared = keeper.declared.lock().get(&name).cloned();
+                    reply.send(declared.map(|service| service.describe()));
+                }
                 KeeperMsg::Copy(plan, versions, reply) => {
                     reply.send(keeper.copy(&plan, *versions).await.map_err(text))
                 }
@@ -186,6 +246,10 @@ impl Extension for ServiceKeeper {
             .filter(|_| self.node().is_ok_and(|it| it.members().iter().any(Member::stays)))
         {
             kept.finish_change().await;
+        }
+        let declared = Vec::from_iter(self.declared.lock().values().cloned());
+        for service in declared {
+            service.stop_if_last().await;
         }
     }
 

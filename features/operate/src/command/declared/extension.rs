@@ -1,0 +1,62 @@
+//! The part of a node that has its declarations.
+
+use mobula_actors::id::NodeId;
+use mobula_actors::{Fault, Reply, protocol};
+use mobula_command::declared::{ALL_SERVICES, version_label};
+use mobula_net::Verb;
+use mobula_node::{Extension, NodeBuilder, WeakNode};
+use serde::{Deserialize, Serialize};
+
+use super::{Declaration, Fingerprint, handing_over};
+
+/// A node has only 32 labels, so more services than this share one version.
+const OWN_VERSIONS_MAX: usize = 6;
+
+struct DeclaredServices(Vec<(Declaration, Fingerprint)>);
+
+/// A node of 0.4.0 asks what this one declares for a service, and what has been applied.
+#[derive(Serialize, Deserialize)]
+struct Ask(String, Reply<Option<(Fingerprint, Option<Fingerprint>)>>);
+protocol!(Ask = "mobula.declared/1", cold);
+
+/// Makes a node run these services.
+pub(in crate::command) fn add(builder: NodeBuilder, services: &[Declaration]) -> NodeBuilder {
+    if services.is_empty() {
+        return builder;
+    }
+    let services = Vec::from_iter(services.iter().map(|it| (it.clone(), it.fingerprint())));
+    let version = |of: &[(Declaration, Fingerprint)]| {
+        let fingerprints =
+            serde_json::Value::from_iter(of.iter().map(|it| serde_json::json!(it.1)));
+        blake3::hash(fingerprints.to_string().as_bytes()).to_hex()[..12].to_owned()
+    };
+    let mut labels = Vec::from_iter(services.iter().map(|(service, _)| service.label()));
+    if services.len() <= OWN_VERSIONS_MAX {
+        labels.extend(services.chunks(1).map(|one| version_label(&one[0].0.name, &version(one))));
+    } else {
+        labels.push(version_label(ALL_SERVICES, &version(&services)));
+    }
+    let builder = labels.into_iter().fold(builder, NodeBuilder::label);
+    builder.with(DeclaredServices(services))
+}
+
+impl Extension for DeclaredServices {
+    type Msg = Ask;
+    type Status = ();
+
+    fn right(_: &Ask) -> Option<Verb> {
+        None
+    }
+
+    async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
+        let Some(node) = node.upgrade() else { return Ok(()) };
+        self.0.iter().try_for_each(|(service, _)| handing_over::start(&node, service.clone()))
+    }
+
+    async fn handle(&self, _: NodeId, Ask(name, reply): Ask) {
+        let found = self.0.iter().find(|(service, _)| service.name == name);
+        reply.send(found.map(|(_, own)| (own.clone(), Some(own.clone()))));
+    }
+
+    async fn status(&self) {}
+}
