@@ -27,6 +27,7 @@ FEATURES = {
     "nats": ["nats"],
     "relay": ["relay"],
     "mdns": ["mdns"],
+    "otlp": ["otlp"],
 }
 # Cargo would turn on only a part of `durable` for these.
 NEED_DURABLE = {"postgres", "streams", "kafka", "nats"}

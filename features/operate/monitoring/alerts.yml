@@ -2,6 +2,19 @@
 groups:
   - name: mobula
     rules:
+      - alert: MobulaClusterVanished
+        expr: count by (job) (last_over_time(mobula_members_alive[1d])) unless count by (job) (mobula_members_alive)
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of {{ $labels.job }} reports any more"
+      - alert: MobulaCertificateExpiring
+        expr: min by (job) (mobula_certificate_expiry_seconds) - time() < 7 * 24 * 3600
+        labels:
+          severity: critical
+        annotations:
+          summary: "A certificate of {{ $labels.job }} expires within a week, and its node will drop out of the cluster"
       - alert: MobulaMemberUnreachable
         expr: mobula_members_unreachable > 0
         for: 2m
@@ -37,6 +50,19 @@ groups:
           severity: warning
         annotations:
           summary: "The object store of {{ $labels.instance }} is over 90% full"
+      - alert: MobulaNodeOutOfMemory
+        expr: sum by (job, instance) (increase(mobula_memory_guard_kills_total[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has ended a process for lack of memory; `mobula top` names the largest one"
+      - alert: MobulaServiceDown
+        expr: max by (job, service) (mobula_serve_down) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The service {{ $labels.service }} has no replica or does not start; `mobula services` says why"
       - alert: MobulaServiceErrors
         expr: >-
           sum by (job, service) (rate(mobula_serve_responses_total{status=~"5.."}[5m]))
@@ -65,13 +91,14 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} cannot use the journal, so its workflows, entities and streams wait"
-      # These two counters appear with their first event, which `increase` alone would miss.
+      # These two counters appear with their first event, which `increase` alone would miss. Looking back for an hour
+      # keeps a missed scrape from making an old event look new.
       - alert: MobulaSupervisorGaveUp
         expr: >-
           sum by (job) (
             increase(mobula_actors_ended_total{exit="max_intensity"}[10m]) > 0
             or mobula_actors_ended_total{exit="max_intensity"}
-            unless mobula_actors_ended_total{exit="max_intensity"} offset 10m
+            unless last_over_time(mobula_actors_ended_total{exit="max_intensity"}[1h] offset 10m)
           )
         labels:
           severity: critical
@@ -81,7 +108,7 @@ groups:
         expr: >-
           sum by (job, reason) (
             increase(mobula_dead_letters_total[10m]) > 0
-            or mobula_dead_letters_total unless mobula_dead_letters_total offset 10m
+            or mobula_dead_letters_total unless last_over_time(mobula_dead_letters_total[1h] offset 10m)
           )
         labels:
           severity: warning
@@ -94,6 +121,12 @@ groups:
           severity: critical
         annotations:
           summary: "The stream {{ $labels.stream }} is stuck; `mobula streams` says why"
+      - alert: MobulaWorkflowsFailing
+        expr: sum by (job) (increase(mobula_durable_workflows_failed_total[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Workflows have failed in the last 10 minutes; `mobula flows` says why"
       - alert: MobulaWorkflowStuck
         expr: max by (job) (mobula_durable_stuck) > 0
         for: 1m

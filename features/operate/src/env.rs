@@ -18,6 +18,7 @@ use tracing_subscriber::{Layer, Registry};
 use crate::error::{Context, OperateError, Result};
 use crate::launch::state::{StateDir, write_atomically};
 use crate::lifecycle::{Probes, obey_launcher};
+use crate::log_format::LogFormat;
 use crate::{Dashboard, Recorder, pod};
 
 /// How long a start waits for the other nodes.
@@ -36,7 +37,8 @@ pub(crate) fn start(builder: NodeBuilder, config: NodeConfig) -> BoxFuture<'stat
     Box::pin(async move {
         let nodes =
             NodeConfig::count("MOBULA_NODES").map_err(OperateError::new)?.unwrap_or(1) as usize;
-        let mut builder = observed(pod::configure(builder, config)?, LOG_DEFAULT)?;
+        let recorder = Recorder::new().watch_certificate(config.certificate_file.clone());
+        let mut builder = observed(pod::configure(builder, config)?, recorder, LOG_DEFAULT)?;
         if let Some(address) = var("MOBULA_PROBES") {
             // A program may still install a recorder of its own.
             builder = builder.with(Probes::new(address, nodes, Metrics::installed()));
@@ -66,8 +68,11 @@ pub fn is_first() -> bool {
 
 /// Adds the recorder, the log, the traces and the dashboard. `printed` is the default filter for
 /// standard error.
-pub(crate) fn observed(builder: NodeBuilder, printed: &str) -> Result<NodeBuilder> {
-    let recorder = Recorder::new();
+pub(crate) fn observed(
+    builder: NodeBuilder,
+    recorder: Recorder,
+    printed: &str,
+) -> Result<NodeBuilder> {
     let (builder, traces) = export_traces(builder)?;
     install_subscriber(&recorder, traces, printed)?;
     let dashboard = var("MOBULA_DASHBOARD").map(dashboard).transpose()?;
@@ -81,11 +86,11 @@ pub(crate) fn observed(builder: NodeBuilder, printed: &str) -> Result<NodeBuilde
 /// Prints the log without recording it. `printed` is the default filter.
 #[cfg(feature = "cli")]
 pub(crate) fn print_log(printed: &str) -> Result<()> {
-    let stderr = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let stderr = tracing_subscriber::fmt::layer().log_internal_errors(false);
+    let stderr = stderr.event_format(LogFormat::from_env()?).with_writer(std::io::stderr);
     let subscriber = tracing_subscriber::registry().with(log_filter(printed)?);
     // A program that has its own subscriber keeps it.
-    let _ =
-        tracing::subscriber::set_global_default(subscriber.with(stderr.log_internal_errors(false)));
+    let _ = tracing::subscriber::set_global_default(subscriber.with(stderr));
     Ok(())
 }
 
@@ -115,8 +120,8 @@ fn export_traces(builder: NodeBuilder) -> Result<(NodeBuilder, Option<TraceLayer
     let is_off = var("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
         || var("OTEL_TRACES_EXPORTER").is_some_and(|exporters| !exporters.contains("otlp"))
         || var("OTEL_EXPORTER_OTLP_PROTOCOL").is_some_and(|protocol| protocol == "grpc");
-    let standard =
-        var("OTEL_EXPORTER_OTLP_ENDPOINT").filter(|url| !is_off && url.starts_with("http://"));
+    let is_http = |url: &String| url.starts_with("http://") || url.starts_with("https://");
+    let standard = var("OTEL_EXPORTER_OTLP_ENDPOINT").filter(|url| !is_off && is_http(url));
     let Some(endpoint) = var("MOBULA_OTLP").or(standard) else { return Ok((builder, None)) };
     let ratio = var("MOBULA_OTLP_SAMPLE").map_or(Ok(1.0), |ratio| ratio.parse());
     let Ok(ratio @ 0.0..=1.0) = ratio else {
@@ -149,10 +154,10 @@ fn install_subscriber(
     let is_printed = move |event: &Metadata<'_>| {
         event.target() != SHOWN_ELSEWHERE && printed.would_enable(event.target(), event.level())
     };
-    let stderr =
-        tracing_subscriber::fmt::layer().with_writer(std::io::stderr.with_filter(is_printed));
     // A closed terminal must not end the node.
-    let stderr = stderr.log_internal_errors(false);
+    let stderr = tracing_subscriber::fmt::layer().log_internal_errors(false);
+    let stderr = stderr.event_format(LogFormat::from_env()?);
+    let stderr = stderr.with_writer(std::io::stderr.with_filter(is_printed));
     let subscriber = tracing_subscriber::registry().with(traces).with(filter).with(stderr);
     if tracing::subscriber::set_global_default(subscriber.with(recorder.log_layer())).is_err() {
         tracing::info!(

@@ -27,6 +27,7 @@ mod https;
 mod jobs;
 mod launch;
 mod lifecycle;
+mod log_format;
 #[cfg(feature = "otlp")]
 mod otlp;
 mod pages;

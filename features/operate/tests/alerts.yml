@@ -81,3 +81,75 @@ tests:
             exp_annotations:
               summary: "2 workflows or entities are stuck; `mobula flows` says why"
       - {alertname: MobulaWorkflowStuck, eval_time: 35m}
+  - interval: 1m
+    input_series:
+      - series: 'mobula_members_alive{job="shop", instance="a"}'
+        values: 3x14 stale _x4 3x20
+    alert_rule_test:
+      - {alertname: MobulaClusterVanished, eval_time: 14m}
+      - alertname: MobulaClusterVanished
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: critical}
+            exp_annotations:
+              summary: "No node of shop reports any more"
+      - {alertname: MobulaClusterVanished, eval_time: 35m}
+  - interval: 1m
+    input_series:
+      - series: 'mobula_certificate_expiry_seconds{job="shop", instance="a"}'
+        values: 605700x19 9000000x20
+    alert_rule_test:
+      - {alertname: MobulaCertificateExpiring, eval_time: 14m}
+      - alertname: MobulaCertificateExpiring
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: critical}
+            exp_annotations:
+              summary: "A certificate of shop expires within a week, and its node will drop out of the cluster"
+      - {alertname: MobulaCertificateExpiring, eval_time: 35m}
+  - interval: 1m
+    input_series:
+      - series: 'mobula_memory_guard_kills_total{job="shop", instance="a"}'
+        values: 0x14 1x25
+    alert_rule_test:
+      - {alertname: MobulaNodeOutOfMemory, eval_time: 14m}
+      - alertname: MobulaNodeOutOfMemory
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: shop, instance: a, severity: warning}
+            exp_annotations:
+              summary: "a has ended a process for lack of memory; `mobula top` names the largest one"
+      - {alertname: MobulaNodeOutOfMemory, eval_time: 35m}
+  - interval: 1m
+    input_series:
+      - series: 'mobula_serve_down{job="shop", instance="a", service="api"}'
+        values: 0x14 1x4 0x20
+    alert_rule_test:
+      - {alertname: MobulaServiceDown, eval_time: 14m}
+      - alertname: MobulaServiceDown
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {job: shop, service: api, severity: critical}
+            exp_annotations:
+              summary: "The service api has no replica or does not start; `mobula services` says why"
+      - {alertname: MobulaServiceDown, eval_time: 35m}
+  - interval: 1m
+    input_series:
+      - series: 'mobula_durable_workflows_failed_total{job="shop", instance="a"}'
+        values: 0x14 1x25
+    alert_rule_test:
+      - {alertname: MobulaWorkflowsFailing, eval_time: 14m}
+      - alertname: MobulaWorkflowsFailing
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: warning}
+            exp_annotations:
+              summary: "Workflows have failed in the last 10 minutes; `mobula flows` says why"
+      - {alertname: MobulaWorkflowsFailing, eval_time: 35m}
+  # A missed scrape does not repeat an old event.
+  - interval: 1m
+    input_series:
+      - series: 'mobula_dead_letters_total{job="shop", reason="ended"}'
+        values: 3x19 stale 3x20
+    alert_rule_test:
+      - {alertname: MobulaDeadLetters, eval_time: 30m}

@@ -26,7 +26,7 @@ const ADDITIONS: [(&str, &[&str]); 8] = [
 
 /// The Cargo features that `python/backend/mobula_cargo.py` offers, each with its name there, and
 /// with whether this build has it.
-const FEATURES: [(&str, &str, bool); 12] = [
+const FEATURES: [(&str, &str, bool); 13] = [
     ("tasks", "tasks", cfg!(feature = "tasks")),
     ("operate", "tasks", cfg!(feature = "operate")),
     ("serve", "serve", cfg!(feature = "serve")),
@@ -39,6 +39,7 @@ const FEATURES: [(&str, &str, bool); 12] = [
     ("nats", "nats", cfg!(feature = "nats")),
     ("relay", "relay", cfg!(feature = "relay")),
     ("mdns", "mdns", cfg!(feature = "mdns")),
+    ("otlp", "otlp", cfg!(feature = "otlp")),
 ];
 
 /// Replaces "unrecognized subcommand" by the way to install it, if an addition has that subcommand.

@@ -8,7 +8,7 @@ use mobula_node::NodeConfig;
 use mobula_node::check::Rehearsal;
 use serde::Deserialize;
 
-use super::declared::{Declaration, drain_seconds};
+use super::declared::{Declaration, drain_seconds, trial_time};
 use super::manifest::Pods;
 use super::service_table;
 use super::words::{parsed, values_of, without};
@@ -47,6 +47,8 @@ pub(super) struct ClusterFile {
     pub(super) pods: Vec<Pods>,
     #[serde(default)]
     pub(super) secrets: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(super) secret_folders: BTreeMap<String, String>,
     pub(super) http_port: Option<u16>,
     pub(super) grace_period: Option<u32>,
     ssh_command: Option<Vec<String>>,
@@ -121,7 +123,7 @@ impl ClusterFile {
         let args = self.host_args();
         let services = Declaration::all_in(&args).unwrap_or_default();
         let closing = services.iter().map(|it| it.closing_time().as_secs()).max().unwrap_or(0);
-        let start = services.iter().map(|it| it.start_timeout().as_secs()).sum();
+        let start = trial_time(&services).as_secs();
         (start, closing + parsed::<u32>("--drain-timeout", &args).map_or(0, u64::from))
     }
 

@@ -42,6 +42,14 @@ pub(super) fn log_line(LogEntry { node_name, line, .. }: &LogEntry) -> String {
     escape(&format!("{time} {level:7} {node_name} {actor} {}", line.text)) + "\n"
 }
 
+pub(super) fn log_json(LogEntry { node_name, line, .. }: &LogEntry) -> String {
+    let (time, level) = (text::date(line.unix_us), format!("{:?}", line.level).to_uppercase());
+    let record = serde_json::json!({
+        "time": time, "level": level, "node": node_name, "actor": line.actor, "message": line.text,
+    });
+    format!("{record}\n")
+}
+
 fn section(section: &Section) -> Vec<String> {
     match section {
         Section::Verdict { headline, details, .. } => {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, stdout};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use mobula_actors::SpawnBoxed;
@@ -18,13 +18,14 @@ use super::render;
 use crate::error::{OperateError, Result};
 use crate::pages::why::Evidence;
 use crate::pages::{self, PageName, Params};
-use crate::report::{EVERY_ACTOR, Level, LogEntry, LogFilter, Order, ROWS_MAX};
-use crate::source::Source;
+use crate::report::{EVERY_ACTOR, Level, LogEntry, LogFilter, Order, ROWS_MAX, unix_us};
+use crate::source::{Source, Survey};
 use crate::{Dashboard, text};
 
 /// Long enough for every node to have measured the load of its actors.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(1_600);
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
+const LINES_DEFAULT: usize = 100;
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// The arguments of `mobula dash`.
@@ -77,9 +78,15 @@ pub struct LogsArgs {
     /// Keep printing new lines.
     #[arg(short, long)]
     follow: bool,
-    /// The number of recent lines to print, at most 200.
-    #[arg(short = 'n', long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(..=200))]
-    lines: u8,
+    /// The number of recent lines to print [default: 100, or all with --since]. Each node keeps 2 MiB of them.
+    #[arg(short = 'n', long)]
+    lines: Option<usize>,
+    /// Only the lines of this recent time, such as 10m or 2h, or those since 2027-01-31T09:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = since)]
+    since: Option<u64>,
+    /// Print each line as one JSON object.
+    #[arg(long)]
+    json: bool,
     /// Only the lines of this node, which may have died.
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
@@ -146,17 +153,24 @@ pub(super) async fn logs(args: LogsArgs) -> Result<()> {
     let (actors, node) = (names_in_log(&source, args.actor).await?, args.node.unwrap_or_default());
     let mut filter =
         LogFilter { actors, node, level: args.level, limit: ROWS_MAX, ..LogFilter::default() };
-    let (mut shown, mut silent) = (usize::from(args.lines), Vec::new());
+    let default = args.since.map_or(LINES_DEFAULT, |_| usize::MAX);
+    let mut shown = args.lines.unwrap_or(default);
+    let (since_us, mut silent) = (args.since.unwrap_or(0), Vec::new());
+    let format = if args.json { render::log_json } else { render::log_line };
     loop {
         let survey = source.survey().await?;
-        let entries = survey.log(filter.clone()).await;
+        let entries = match filter.after {
+            Some(_) => survey.log(filter.clone()).await,
+            None => latest_lines(&survey, filter.clone(), shown, since_us).await,
+        };
         if std::mem::replace(&mut silent, survey.silent()) != silent && !silent.is_empty() {
             render::note(&format!("no answer from {}", silent.join(", ").escape_debug()));
         }
-        if entries.is_empty() && !args.follow {
+        let recent = Vec::from_iter(entries.iter().filter(|it| it.line.unix_us >= since_us));
+        if recent.is_empty() && !args.follow {
             render::note("no log lines match: check the node, the actor and the level");
         }
-        let lines: String = entries.iter().take(shown).rev().map(render::log_line).collect();
+        let lines: String = recent.into_iter().take(shown).rev().map(format).collect();
         if render::write(lines)?.is_break() || !args.follow {
             return Ok(());
         }
@@ -166,6 +180,36 @@ pub(super) async fn logs(args: LogsArgs) -> Result<()> {
             sleep(FOLLOW_INTERVAL).await;
         }
     }
+}
+
+/// Returns at least `count` lines or all since a time, the newest first.
+async fn latest_lines(
+    survey: &Survey<'_>,
+    mut filter: LogFilter,
+    count: usize,
+    since_us: u64,
+) -> Vec<LogEntry> {
+    let mut entries = Vec::new();
+    loop {
+        let page = survey.log(filter.clone()).await;
+        // A node sends only this many, so beyond them the lines of some nodes can be missing.
+        let complete_to_us = page.get(ROWS_MAX - 1).map(|entry| entry.line.unix_us);
+        let is_enough = |&time: &u64| time < since_us || entries.len() + ROWS_MAX >= count;
+        let Some(time) = complete_to_us.filter(|time| !is_enough(time)) else {
+            entries.extend(page);
+            return entries;
+        };
+        entries.extend(page.into_iter().take_while(|entry| entry.line.unix_us >= time));
+        filter.before_us = Some(time);
+    }
+}
+
+/// Returns the Unix time in microseconds.
+fn since(text: &str) -> Result<u64, &'static str> {
+    let ago = humantime::parse_duration(text).ok();
+    let time = ago.map(|ago| SystemTime::now().checked_sub(ago).unwrap_or(SystemTime::UNIX_EPOCH));
+    let time = time.or_else(|| humantime::parse_rfc3339(text).ok());
+    time.map(unix_us).ok_or("expected a time such as 10m, 2h or 2027-01-31T09:00:00Z")
 }
 
 fn advance(cursors: &mut BTreeMap<NodeId, u64>, newest_first: &[LogEntry]) {

@@ -7,7 +7,7 @@ use mobula_node::{StatusTable, StatusValue};
 
 use super::model::{Cell, Page, PageTable, Section, Tone};
 use super::services::{self, cell};
-use super::{Params, logs, timeline};
+use super::{Params, logs, timeline, traffic};
 use crate::report::{NameFilter, Query, has_details, row_time};
 use crate::source::Survey;
 
@@ -22,15 +22,20 @@ struct Row<'a> {
 
 /// Returns `None` if neither an extension nor the log knows this name.
 pub(crate) async fn page(survey: &Survey<'_>, params: &Params, name: &str) -> Option<Page> {
-    let (listed, details, timeline, log) = tokio::join!(
+    let (listed, mut details, timeline, log) = tokio::join!(
         survey.rows(Query::Entry(name.into())),
         survey.rows(Query::Details(name.into())),
         timeline::section(survey, NameFilter::Exactly(name.into())),
         logs::of_owner(survey, params, name),
     );
     let mut all = sections(survey, listed);
+    let charts = traffic::take_charts(&mut details);
+    let errors =
+        if charts.is_empty() { Vec::new() } else { logs::latest_errors(survey, name).await };
+    all.extend(charts);
     all.extend(sections(survey, details));
     all.extend(timeline);
+    all.extend(errors);
     all.extend(log);
     (!all.is_empty()).then(|| Page::new(name, all))
 }

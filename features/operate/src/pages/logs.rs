@@ -9,6 +9,9 @@ use crate::report::{Departure, HISTORY, Level, LogEntry, LogFilter, Query};
 use crate::source::Survey;
 use crate::text;
 
+/// The number of errors that a page shows above its log.
+const ERRORS_MAX: usize = 3;
+
 pub(super) async fn page(survey: &Survey<'_>, params: &Params) -> Page {
     Page::new("Logs", [section(survey, params, Vec::new()).await])
 }
@@ -33,6 +36,21 @@ pub(super) async fn of_owner(survey: &Survey<'_>, params: &Params, name: &str) -
         return None;
     }
     Some(section(survey, params, actors).await)
+}
+
+/// Returns the latest errors of such an owner, each with its whole traceback.
+pub(super) async fn latest_errors(survey: &Survey<'_>, name: &str) -> Vec<Section> {
+    let actors = owner_names(name);
+    if actors.is_empty() {
+        return Vec::new();
+    }
+    let filter =
+        LogFilter { actors, level: Level::Error, limit: ERRORS_MAX, ..LogFilter::default() };
+    let describe = |LogEntry { node_name, line, .. }| Section::Text {
+        title: format!("Error on {node_name} at {}", text::date(line.unix_us)),
+        text: line.text,
+    };
+    survey.log(filter).await.into_iter().take(ERRORS_MAX).map(describe).collect()
 }
 
 /// Returns the names under which the Python processes of `name` log. An id is the name of no owner.

@@ -13,6 +13,7 @@ mod resources;
 mod services;
 mod timeline;
 mod totals;
+mod traffic;
 mod trees;
 pub(crate) mod why;
 

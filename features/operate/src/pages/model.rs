@@ -36,7 +36,7 @@ pub(crate) enum Tone {
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Chart {
-    pub(crate) title: &'static str,
+    pub(crate) title: String,
     pub(crate) value: String,
     pub(crate) peak: String,
     /// Unix time in seconds, and value.

@@ -95,7 +95,12 @@ fn charts(summaries: &[(NodeId, Summary)]) -> Section {
         // Not every node has reached the last step yet.
         sums.values_mut().rev().take(1).for_each(|last| *last = now);
         let peak = format(sums.values().copied().max().unwrap_or(0));
-        Chart { title, value: format(now), peak, points: sums.into_iter().collect() }
+        Chart {
+            title: str::to_owned(title),
+            value: format(now),
+            peak,
+            points: sums.into_iter().collect(),
+        }
     };
     let charts = vec![
         chart("Actors", |sample| sample.actors, text::count),

@@ -9,7 +9,7 @@ use postcard::to_allocvec as encode;
 
 use super::Records;
 use super::hot::is_internal;
-use super::log::NAME_BYTES_MAX;
+use super::log::{NAME_BYTES_MAX, shorten};
 use super::tables;
 use crate::report::{
     ActorRow, ChildFilter, EVERY_ACTOR, LogEntry, LogFilter, Order, Query, ROWS_MAX, Recording,
@@ -139,6 +139,7 @@ impl Records {
             entries.reverse();
         }
         entries.truncate(filter.limit.min(ROWS_MAX));
+        shorten(&mut entries);
         entries
     }
 }

@@ -13,6 +13,8 @@ use crate::report::Level;
 use crate::text;
 
 const OWNER_BYTES_MAX: usize = 160;
+/// The target of events that are only printed, because the log has them even without this layer.
+pub(super) const RECORDED_ALREADY: &str = "mobula::members";
 
 /// A `tracing` layer that records events for the dashboard and for `mobula logs`; see
 /// [`Recorder::log_layer`](crate::Recorder::log_layer).
@@ -30,6 +32,9 @@ impl LogLayer {
 
 impl<S: Subscriber> Layer<S> for LogLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        if event.metadata().target() == RECORDED_ALREADY {
+            return;
+        }
         // All that libp2p says at this level is the key of the node, in a form that no page has.
         if event.metadata().target() == "libp2p_swarm"
             && *event.metadata().level() == tracing::Level::INFO

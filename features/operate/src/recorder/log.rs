@@ -13,6 +13,10 @@ const LOG_BYTES_MAX: usize = 2 << 20;
 /// Failures are also kept separately, so that a busy log does not displace them.
 const FAILURES_BYTES_MAX: usize = 256 << 10;
 const LINE_BYTES_MAX: usize = 2_000;
+/// An error can have a traceback.
+const ERROR_BYTES_MAX: usize = 32 << 10;
+/// An answer has this much of whole errors, so that it stays below the size limit of a message.
+const WHOLE_BYTES_MAX: usize = 256 << 10;
 pub(super) const NAME_BYTES_MAX: usize = 200;
 
 #[derive(Debug, Default)]
@@ -55,7 +59,8 @@ impl Log {
 
 impl Lines {
     pub(super) fn push(&mut self, mut line: LogLine, bytes_max: usize) {
-        text::truncate(&mut line.text, LINE_BYTES_MAX);
+        let is_error = line.level == Level::Error && line.failed_kind.is_none();
+        text::truncate(&mut line.text, if is_error { ERROR_BYTES_MAX } else { LINE_BYTES_MAX });
         for name in line.actor.iter_mut().chain(&mut line.failed_kind) {
             text::truncate(name, NAME_BYTES_MAX);
         }
@@ -100,6 +105,17 @@ impl Lines {
         match filter.after {
             Some(_) => matching.take(limit).collect(),
             None => matching.rev().take(limit).collect(),
+        }
+    }
+}
+
+/// Leaves the first long errors whole, and cuts the others.
+pub(super) fn shorten(entries: &mut [LogEntry]) {
+    let mut bytes = 0;
+    for entry in entries.iter_mut().filter(|entry| entry.line.text.len() > LINE_BYTES_MAX) {
+        bytes += entry.line.text.len();
+        if bytes > WHOLE_BYTES_MAX {
+            text::truncate(&mut entry.line.text, LINE_BYTES_MAX);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod activity;
 mod answers;
+mod certificate;
 mod copies;
 mod history;
 mod hot;
@@ -12,6 +13,7 @@ mod tables;
 mod trees;
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -63,6 +65,7 @@ pub struct Recorder {
     tasks: Mutex<JoinSet<()>>,
     /// The nodes that have died since the last report of the metrics.
     died: Mutex<Vec<NodeId>>,
+    certificate_file: Option<PathBuf>,
 }
 
 /// The messages between recorders.
@@ -99,6 +102,10 @@ impl Recorder {
     #[must_use]
     pub fn log_layer(&self) -> LogLayer {
         LogLayer::new(self.records.activity.log.clone())
+    }
+
+    pub(crate) fn watch_certificate(self, certificate_file: Option<PathBuf>) -> Self {
+        Self { certificate_file, ..self }
     }
 }
 
@@ -144,7 +151,13 @@ impl Extension for Recorder {
         Some(Arc::new(self.records.activity.clone()))
     }
 
+    async fn tables(&self) -> Vec<mobula_node::StatusTable> {
+        let own = self.certificate_file.as_deref().zip(self.records.name.get());
+        Vec::from_iter(own.and_then(|(file, name)| certificate::problem(file, name)))
+    }
+
     fn report_metrics(&self) {
+        self.certificate_file.iter().for_each(|file| certificate::report(file));
         let Some(node) = self.records.node() else { return };
         let set = |name, value: f64| Gauge::of(name, &[]).set(value);
         let (now, store) = (self.records.history.lock().latest(), node.store().usage());
@@ -172,6 +185,10 @@ impl Extension for Recorder {
         if let Some(name) = self.records.copies.lock().departed(node, has_left, now_us()) {
             self.died.lock().push(node);
             self.records.log().write(Level::Warning, None, format!("the node {name} has died"));
+            let members = self.records.node().map(|own| own.members()).unwrap_or_default();
+            if !members.iter().any(|member| member.node == node && member.is_visitor()) {
+                tracing::warn!(target: layer::RECORDED_ALREADY, "the node {name} has died");
+            }
         }
     }
 

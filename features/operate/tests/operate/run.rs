@@ -96,8 +96,9 @@ fn a_node_exports_every_metric_that_the_monitoring_files_use() {
         include_str!("../../monitoring/grafana.json")
     );
     let words = files.split(|c: char| !c.is_alphanumeric() && c != '_');
-    // Only a process with a service, a journal, a stream or a dead letter has these.
-    let others = ["mobula_serve_", "mobula_durable_", "mobula_stream_", "mobula_dead_letters_"];
+    // Only a process with a service, a journal, a stream, a dead letter, a certificate or Python has these.
+    let others = ["serve", "durable", "stream", "dead_letters", "certificate", "memory_guard"];
+    let others = others.map(|name| format!("mobula_{name}_"));
     let is_of_node =
         |word: &&str| word.starts_with("mobula_") && !others.iter().any(|it| word.starts_with(it));
     for metric in words.filter(is_of_node) {

@@ -54,6 +54,9 @@ pub struct ManifestArgs {
     /// A variable whose value is in a Secret of yours, such as PGPASSWORD=db/password. May be repeated.
     #[arg(long, value_name = "NAME=SECRET/KEY", value_parser = name_and_value)]
     secret: Vec<(String, String)>,
+    /// A folder with the files of a Secret of yours, such as /etc/api=api-tokens for tokens or TLS. May be repeated.
+    #[arg(long, value_name = "FOLDER=SECRET", value_parser = name_and_value)]
+    secret_folder: Vec<(String, String)>,
     /// How long a pod may take to stop [default: its --drain-timeout, and the time for open requests].
     #[arg(long, value_name = "SECONDS")]
     grace_period: Option<u32>,
@@ -79,6 +82,7 @@ pub(super) fn manifest(args: &ManifestArgs) -> Result<()> {
         groups: groups(&sets),
         variables,
         http_ports,
+        secret_folders: secret_folders(args, &file)?,
         grace_period: args.grace_period.or(file.grace_period),
     };
     let scaling: Vec<_> = sets.iter().filter(|set| set.pods.max_nodes.is_some()).collect();
@@ -124,7 +128,7 @@ pub(super) fn manifest(args: &ManifestArgs) -> Result<()> {
         );
     }
     write_atomically(&state.path.join(MANIFEST_MARK), name)?;
-    render::write(yaml).map(drop)
+    render::write(yaml.chars().map(escaped).collect::<String>()).map(drop)
 }
 
 /// There is at least one.
@@ -263,6 +267,36 @@ fn variables(args: &ManifestArgs, file: &ClusterFile, sets: &[Set]) -> Result<Ve
         .map(|(name, value)| Ok(variable(name, value)))
         .chain(secrets.iter().map(from_secret))
         .collect()
+}
+
+/// Returns the names of the Secrets that all pods mount, by their folders.
+fn secret_folders(args: &ManifestArgs, file: &ClusterFile) -> Result<BTreeMap<String, String>> {
+    let all = BTreeMap::from_iter(
+        file.secret_folders.clone().into_iter().chain(args.secret_folder.clone()),
+    );
+    for (folder, secret) in &all {
+        let path = Path::new(folder);
+        let is_taken = |own: &str| path.starts_with(own) || Path::new(own).starts_with(path);
+        if !path.is_absolute() || ["/etc/mobula", "/dev/shm"].into_iter().any(is_taken) {
+            return Err("expected an absolute path beside /etc/mobula, such as /etc/api")
+                .context(folder);
+        }
+        if secret.is_empty() || secret.contains('/') {
+            return Err("expected the name of a Secret, each of whose keys becomes a file")
+                .context(folder);
+        }
+    }
+    Ok(all)
+}
+
+/// Users' texts are written as JSON, which allows some characters that YAML refuses or takes for line breaks.
+fn escaped(character: char) -> String {
+    match character {
+        '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
+            format!("\\u{:04x}", u32::from(character))
+        }
+        _ => character.into(),
+    }
 }
 
 fn warn_about(journal: &str) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::pods::Pods;
-use crate::command::declared::{Declaration, drain_seconds};
+use crate::command::declared::{Declaration, drain_seconds, trial_time};
 use crate::command::words::{parsed, values_of};
 use crate::error::{Context, Result};
 use crate::scaling::NodeGroup;
@@ -38,6 +38,8 @@ pub(super) struct Common<'a> {
     /// Entries of `env`.
     pub(super) variables: Vec<Value>,
     pub(super) http_ports: &'a [(String, u16)],
+    /// The names of the user's Secrets, by the folders where they are mounted.
+    pub(super) secret_folders: BTreeMap<String, String>,
     pub(super) grace_period: Option<u32>,
 }
 
@@ -70,7 +72,8 @@ impl Set {
         let bounds = pods.max_nodes.map(|_| (BOUNDS_ANNOTATION, bounds));
         let groups = common.groups.clone().filter(|_| is_first).map(|it| (GROUPS_ANNOTATION, it));
         let annotations: BTreeMap<_, _> = bounds.into_iter().chain(groups).collect();
-        let start_s: u64 = self.services.iter().map(|it| it.start_timeout().as_secs()).sum();
+        let start_s = trial_time(&self.services).as_secs();
+        let (volumes, mounts) = secret_volumes(&common.secret_folders);
         Ok(format!(
             include_str!("../../../assets/kubernetes-pods.yaml.in"),
             name = common.name,
@@ -91,6 +94,8 @@ impl Set {
             gpus_field =
                 line(pods.gpus() > 0, format!("              nvidia.com/gpu: {}", pods.gpus())),
             http_fields = http_fields(if is_first { common.http_ports } else { &[] }),
+            volumes = volumes,
+            mounts = mounts,
             variables = self.variables(common),
             start_probes = (START_S + start_s) / START_PROBE_INTERVAL_S,
         ))
@@ -136,6 +141,18 @@ impl Set {
 /// Returns an entry of `env`.
 pub(super) fn variable(name: &str, value: &str) -> Value {
     json!({ "name": name, "value": literal(value) })
+}
+
+/// Returns the entries of `volumes` and of `volumeMounts`. Only the node's user can read the files.
+fn secret_volumes(folders: &BTreeMap<String, String>) -> (String, String) {
+    let entries = folders.iter().enumerate().map(|(index, (folder, secret))| {
+        let name = format!("secret-{index}");
+        let volume =
+            json!({ "name": name, "secret": { "secretName": secret, "defaultMode": 0o440 } });
+        let mount = json!({ "name": name, "mountPath": folder, "readOnly": true });
+        (format!("        - {volume}\n"), format!("            - {mount}\n"))
+    });
+    entries.unzip()
 }
 
 /// Kubernetes expands `$(NAME)`, and reduces `$$` to `$`.
