@@ -13,6 +13,7 @@ from typing import Any, Callable
 from .._actors.actors import ActorHandle, actor, kill
 from .._keywords import check_options
 from .._places import Path
+from .._runtime.driver import status
 from .._runtime.errors import MobulaError, UnschedulableError
 from .._runtime.notes import note
 from .._runtime.objects import put
@@ -151,7 +152,7 @@ class Gang:
         if not is_local and not self.network:
             raise UnschedulableError("the workers are on several hosts: permit that with `network=True`")
         shared = {
-            "MASTER_ADDR": "127.0.0.1" if is_local else hosts[0],
+            "MASTER_ADDR": "127.0.0.1" if is_local else _address_of(self.members[0]),
             "MASTER_PORT": str(self.members[0].port),
             "TORCHELASTIC_RUN_ID": self.run_id,
             "TORCHELASTIC_RESTART_COUNT": str(restarts),
@@ -231,3 +232,10 @@ def _check_arguments(function: Callable[..., Any], args: Sequence[Any]) -> None:
                 signature.bind(None, *args)
         except TypeError as error:
             raise TypeError(f"the training function is called as `function(me, *args)`: {error}") from None
+
+
+def _address_of(member: Member) -> str:
+    """Prefers the address that its node announces, since the name of a pod resolves only in that pod."""
+    nodes = (node for node in status()["nodes"] if node["id"] == member.node)
+    hosts = (node["host"] for node in nodes if "/p2p-circuit" not in node["address"])
+    return next((str(host) for host in hosts if host not in ("127.0.0.1", "::1")), member.host)
