@@ -40,8 +40,10 @@ def eventually(what: str, look: Callable[[], T]) -> T:
     return found
 
 
-def apply(program: str, *arguments: str) -> None:
-    file = str(Path(__file__).with_name("cluster.toml"))
+def apply(program: str, *arguments: str, service: str = "") -> None:
+    """`service` has further lines for the table of the service."""
+    text = Path(__file__).with_name("cluster.toml").read_text()
+    Path(file := "applied.toml").write_text(text.replace("[[service]]", f"[[service]]\n{service}"))
     manifest = run(program, "manifest", "-f", file, f"--env=LOAD_S={LOAD_S}", *arguments)
     kubectl("apply -f -", text=manifest)
 

@@ -189,6 +189,56 @@ def removed_service() -> None:
     eventually("the group is back at zero", lambda: not pods("shop-gpu"))
 
 
+def training() -> None:
+    source = """if True:
+        import os, socket, mobula
+
+        def meet(me):
+            address = os.environ["MASTER_ADDR"], int(os.environ["MASTER_PORT"])
+            server = socket.create_server(("", address[1])) if me.rank == 0 else None
+            me.gather()
+            socket.create_connection(address, 10).close()
+            me.gather()
+            return socket.gethostname()
+
+        print(len(set(mobula.train.run(meet, workers=2, cpus=1, network=True).values)))
+    """
+    assert python_in("shop-0", source).splitlines()[-1] == "2"
+
+
+def database_outage() -> None:
+    before = ready_pods()["shop-1"]
+    rule = "tcp dport 5432 reject with tcp reset"
+    run("nft", f"table ip outage {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}")
+    with Load():
+        kubectl("delete pod shop-1")
+        eventually("the pod is ready again", lambda: ready_pods().get("shop-1", before) != before)
+    assert not container(pods()["shop-1"])["restartCount"]
+    run("nft", "delete table ip outage")
+    eventually("it has the journal", lambda: "the journal is available" in kubectl("logs shop-1"))
+    finish = "import orders; run = orders.order.start('late'); run.signal('paid', 'yes'); print(run.result())"
+    assert python_in("shop-1", finish) == "yes"
+
+
+def half_a_pod() -> None:
+    """The new pods have no memory for a second replica, and no `memory` says so."""
+    roll_out("a", "args = { variant = 'a', mebibytes = 520 }")
+
+
+def full_gpus() -> None:
+    """The first rollout takes all GPUs."""
+    for variant in "bc":
+        roll_out(variant, f"gpus = 1\nargs = {{ variant = '{variant}' }}", "--", "node", "--gpus=1")
+
+
+def roll_out(variant: str, service: str, *arguments: str) -> None:
+    with Load():
+        apply(PROGRAM, "shop", "shop:2", *arguments, service=service)
+        await_rollout()
+        eventually("all replicas are new", lambda: [it[0] for it in replicas()] == [f"2{variant}"] * 3)
+    assert_no_alarm()
+
+
 def main(*chosen: str) -> None:
     # The state of the cluster, which is removed with it.
     os.chdir(Path(os.environ["KUBECONFIG"]).parent)
@@ -209,6 +259,10 @@ def main(*chosen: str) -> None:
             full_stop,
             gpu_service,
             removed_service,
+            training,
+            database_outage,
+            half_a_pod,
+            full_gpus,
         )
     }
     for name in chosen or scenes:

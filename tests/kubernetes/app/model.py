@@ -6,8 +6,11 @@ import time
 
 
 class Model:
-    def __init__(self) -> None:
-        self.weights = os.environ["WEIGHTS"]
+    def __init__(self, variant: str = "", mebibytes: int = 0) -> None:
+        self.weights = os.environ["WEIGHTS"] + variant
+        self.ballast = []
+        for _ in range(mebibytes):
+            self.ballast.append(os.urandom(1 << 20))
         if self.weights == "broken":
             raise ValueError("the weights are broken")
         time.sleep(float(os.environ["LOAD_S"]))
