@@ -35,6 +35,7 @@ mod failures;
 mod function;
 mod host;
 pub mod limits;
+mod line;
 mod map;
 mod options;
 mod ordered;

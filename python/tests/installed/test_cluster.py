@@ -1,5 +1,6 @@
 """A driver joins nodes that cannot import its modules."""
 
+import asyncio
 import json
 import os
 import shutil
@@ -165,6 +166,39 @@ class Cluster(Nodes):
         get(log.extend.remote(large))
         self.assertEqual(get(log.count.remote(1)), 100_001)
         self.assertRaises(mobula.ObjectLostError, get, once)
+
+    def test_no_call_overtakes_one_whose_argument_is_computed_again(self):
+        # PA-1, TO-2
+        self.start("a")
+        self.start("b")
+        self.join()
+
+        class Log:
+            def __init__(self):
+                self.items = []
+
+            def add(self, item):
+                self.items = [*self.items, len(item)]
+                return self.items
+
+        class Awaited(Log):
+            async def until(self, count):
+                while len(self.items) < count:
+                    await asyncio.sleep(0.01)
+
+        logs = [mobula.actor(it, labels=["b"]).remote() for it in (Log, Awaited)]
+        get([log.add.remote("") for log in logs])
+        nodes = {node["labels"][0]: node["id"] for node in mobula.status()["nodes"]}
+        large = mobula.task(lambda: bytes(100_000), prefer_node=nodes["a"])
+        lost = [large.remote() for _ in range(3)]
+        get(mobula.task(lambda *blocks: None, labels=["a"]).remote(*lost))
+        self.end(next(iter(self.nodes)), signal.SIGKILL)
+        eventually(lambda: len(mobula.status()["nodes"]) == 1)
+        waiting = logs[1].until.remote(4)
+        logs.append(mobula.actor(Log).keyed("new"))
+        refs = [[log.add.remote(item) for item in (block, "x", "xx")] for log, block in zip(logs, lost)]
+        self.assertEqual([get(it)[-1][-3:] for it in refs], [[100_000, 1, 2]] * 3)
+        get(waiting)
 
     def test_all_results_are_right_while_workers_and_a_node_are_killed(self):
         self.start("a")

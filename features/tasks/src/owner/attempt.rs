@@ -47,7 +47,15 @@ pub(crate) struct Attempt {
 impl Attempt {
     /// Prepares an attempt, which is sent once it is awaited.
     pub(crate) fn new(owner: &Arc<Owner>, lease: &Arc<LeaseRef>, inputs: Vec<Value>) -> Self {
-        let id = owner.next_id();
+        Self::with_id(owner.next_id(), owner, lease, inputs)
+    }
+
+    pub(super) fn with_id(
+        id: AttemptId,
+        owner: &Arc<Owner>,
+        lease: &Arc<LeaseRef>,
+        inputs: Vec<Value>,
+    ) -> Self {
         let call =
             lease.actor.call(|reply| LeaseMsg::Run(lease.secret, Assignment { id, inputs, reply }));
         let call = Some(Ordered::new(call.timeout(DEADLINE_MAX)));

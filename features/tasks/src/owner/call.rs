@@ -42,8 +42,11 @@ pub(super) struct Recipe {
 /// What becomes of a call after an attempt.
 pub(super) enum Next {
     Nothing,
-    /// It has to be sent again.
-    Back(Box<Call>),
+    /// It has to be sent again. With `may_resume`, it need not wait for the end of earlier calls (TO-2).
+    Back {
+        call: Box<Call>,
+        may_resume: bool,
+    },
     /// Its result stays on another node, and can be computed again.
     Keep(Box<Recipe>),
 }
@@ -107,9 +110,11 @@ impl Call {
     }
 
     fn conclude(mut self: Box<Self>, outcome: Outcome, actor: &Mutex<Handle>) -> Next {
+        let may_resume =
+            matches!(outcome, Outcome::InputLost(_)) && self.recipe.plan.concurrency > 1;
         let Some(finished) = self.end_of(outcome, actor) else {
             self.progress.enter(Phase::Room);
-            return Next::Back(self);
+            return Next::Back { call: self, may_resume };
         };
         self.finish(finished)
     }

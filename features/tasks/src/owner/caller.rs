@@ -8,7 +8,9 @@
 //! - **TO-1** Calls are sent one at a time and in the order of their numbers, so a call that waits
 //!   for an argument holds up the later ones. An unordered call joins the queue only when it has its arguments.
 //! - **TO-2** Once a call has come back, no further one is begun until all calls in flight have
-//!   finished or come back too. Those that came back are then sent before any new one.
+//!   finished or come back too. Those that came back are then sent before any new one. If the first
+//!   of them only lacked an input, the calls before it have begun. In a concurrent actor they may
+//!   wait for it, so it does not wait for them.
 //! - **TO-3** A call that may have run is sent again only if it has retries left.
 //! - **TO-4** The offer of a channel stays in flight until its channel has ended on both sides. A call
 //!   that is handed over takes its place there, so TO-2 and TO-3 hold for that call too.
@@ -36,6 +38,7 @@ use super::placing::Plan;
 use super::recipes::Cost;
 use crate::error::TaskError;
 use crate::limits::ACTOR_CALLS_MAX;
+use crate::line::Line;
 use crate::protocol::{LeaseRef, REJOIN_PAUSE};
 use crate::stats::Stats;
 use crate::value::Value;
@@ -150,30 +153,37 @@ impl CallQueue<'_> {
     async fn send_until_broken(&mut self, lease: &Arc<LeaseRef>) {
         let actor = self.actor;
         let mut in_flight = FuturesUnordered::new();
-        let mut is_broken = false;
+        let mut line = Line::new(self.owner.next_id());
         let mut calls_max = ACTOR_CALLS_MAX;
         // The one call that is being handed to the actor. The next waits for it (TO-1).
-        let mut sending: Option<(Box<Call>, Attempt)> = None;
+        let mut sending: Option<(u64, Box<Call>, Attempt)> = None;
         loop {
+            line.try_resume(|| self.owner.next_id());
             let is_sending = sending.is_some();
-            let may_send = !is_broken && !is_sending && in_flight.len() < calls_max;
+            let may_send = !line.is_broken() && !is_sending && in_flight.len() < calls_max;
             tokio::select! {
                 biased;
-                Some(next) = in_flight.next() => match next {
-                    Next::Nothing => {}
-                    Next::Back(call) => {
-                        is_broken = true;
-                        self.unsent.insert(call.recipe.number, call);
+                Some((position, next)) = in_flight.next() => {
+                    line.note_end(position);
+                    match next {
+                        Next::Nothing => {}
+                        Next::Back { call, may_resume } => {
+                            line.note_return(position, may_resume);
+                            self.unsent.insert(call.recipe.number, call);
+                        }
+                        Next::Keep(recipe) => self.finished.push(recipe.until_lost(self.owner.clone()).boxed()),
                     }
-                    Next::Keep(recipe) => self.finished.push(recipe.until_lost(self.owner.clone()).boxed()),
-                },
-                _ = OptionFuture::from(sending.as_mut().map(|(_, attempt)| attempt.sent())), if is_sending => {
-                    in_flight.extend(sending.take().map(|(call, attempt)| call.await_outcome(attempt, actor)));
+                }
+                _ = OptionFuture::from(sending.as_mut().map(|(.., attempt)| attempt.sent())), if is_sending => {
+                    in_flight.extend(sending.take().map(|(position, call, attempt)| {
+                        call.await_outcome(attempt, actor).map(move |next| (position, next))
+                    }));
                 }
                 Some((call, values)) = self.next_ready(lease), if may_send => {
                     // Calls that wait for each other must all reach an actor that can run them.
                     calls_max = calls_max.max(call.recipe.plan.concurrency);
-                    sending = Some((call, Attempt::new(&self.owner, lease, values)));
+                    let (position, id) = line.extend();
+                    sending = Some((position, call, Attempt::with_id(id, &self.owner, lease, values)));
                 }
                 // Nothing is in flight, and nothing more can or may be sent.
                 else => return,

@@ -24,6 +24,7 @@ use crate::error::TaskError;
 use crate::failures::Failure;
 use crate::host::{ABANDONED_AFTER, Executor, Grant, Order, Role};
 use crate::limits::{CANCEL_GRACE, RECALL_AFTER};
+use crate::line::BrokenLines;
 use crate::protocol::{Assignment, AttemptId, CancelMode, Report, WAS_KILLED};
 use crate::timeline::Lane;
 use crate::value::Value;
@@ -45,6 +46,7 @@ pub(crate) struct Python {
     lane: Lane,
     attempts: Attempts,
     loading: FuturesOrdered<BoxFuture<'static, (AttemptId, Result<Vec<Loaded>, Box<Report>>)>>,
+    broken_lines: BrokenLines,
     /// When the first attempt became the first, or the last one ended.
     since: Instant,
     has_sent: bool,
@@ -120,6 +122,7 @@ impl Python {
             worker,
             attempts: Attempts::default(),
             loading: FuturesOrdered::new(),
+            broken_lines: BrokenLines::default(),
             since: Instant::now(),
             has_sent: false,
             is_closed: false,
@@ -246,12 +249,19 @@ impl Python {
 
     fn send(&mut self, id: AttemptId, inputs: Result<Vec<Loaded>, Box<Report>>) {
         match (self.attempts.queued.iter_mut().rfind(|attempt| attempt.id == id), inputs) {
+            (Some(_), _) if self.broken_lines.contains(id) => self.finish(id, Report::Returned),
             (Some(attempt), Ok(inputs)) => {
                 (attempt.is_sent, self.has_sent) = (true, true);
                 self.worker.outbox.send(Notice::Run, id, inputs);
                 self.show_running();
             }
-            (Some(_), Err(report)) => self.finish(id, *report),
+            (Some(_), Err(report)) => {
+                // Tasks have no order, and each key keeps its own.
+                if self.checkpoints.is_some() && matches!(*report, Report::InputLost(_)) {
+                    self.broken_lines.insert(id);
+                }
+                self.finish(id, *report);
+            }
             (None, _) => {}
         }
     }

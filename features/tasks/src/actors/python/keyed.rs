@@ -5,6 +5,7 @@
 //! and runs in the environment of its caller, as a task does, so nothing has to be registered.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::demand::Demand;
@@ -24,6 +25,7 @@ use super::service::ActorService;
 use crate::error::TaskError;
 use crate::host::Role;
 use crate::limits::REPLACEMENT_GRACE;
+use crate::line::BrokenLines;
 use crate::ordered::Ordered;
 use crate::owner::Owner;
 use crate::owner::cell::Source;
@@ -40,6 +42,9 @@ const KEY_INPUT: usize = 2;
 /// The name of the reminder that deletes a key.
 const EXPIRY: &str = "expiry";
 
+/// How long a key without an instance stays to return the calls behind one that has lacked an input.
+const BROKEN_LINE_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The name of the requests that [`answer`] takes.
 pub(crate) const FEATURE: &str = "keys";
 
@@ -52,8 +57,13 @@ enum KeyRequest {
     Kill(String),
 }
 
-/// The actor of one key. An empty state stands for an instance that is yet to be constructed.
-pub(crate) struct PythonKey(Bytes);
+/// The actor of one key.
+#[derive(Default)]
+pub(crate) struct PythonKey {
+    /// Empty for an instance that is yet to be constructed.
+    state: Bytes,
+    broken_lines: BrokenLines,
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum KeyMsg {
@@ -173,24 +183,29 @@ impl Actor for PythonKey {
     }
 
     async fn start(_: String, ctx: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(Self(ctx.take_restored().unwrap_or_default()))
+        Ok(Self { state: ctx.take_restored().unwrap_or_default(), ..Self::default() })
     }
 
     async fn handle(&mut self, message: KeyMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
         match message {
+            KeyMsg::Call(_, assignment) if self.broken_lines.contains(assignment.id) => {
+                assignment.reply.send(Report::Returned);
+            }
             KeyMsg::Call(job, assignment) => self.call(job, assignment, ctx).await?,
-            KeyMsg::Expire => self.0.clear(),
+            KeyMsg::Expire => *self = Self::default(),
             KeyMsg::Busy => {}
         }
         // A key without an instance is deleted, so that it is neither listed nor kept in memory.
-        if self.0.is_empty() {
+        if self.state.is_empty() && self.broken_lines.is_empty() {
             ctx.stop();
+        } else if self.state.is_empty() {
+            ctx.remind(EXPIRY, BROKEN_LINE_TIMEOUT, KeyMsg::Expire)?;
         }
         Ok(())
     }
 
     fn checkpoint(&self) -> Option<Result<Bytes, Fault>> {
-        Some(Ok(self.0.clone()))
+        Some(Ok(self.state.clone()))
     }
 }
 
@@ -201,19 +216,25 @@ impl PythonKey {
         Assignment { id, mut inputs, reply }: Assignment,
         ctx: &mut Context<Self>,
     ) -> Result<(), Fault> {
-        inputs.insert(inputs.len().min(KEY_INPUT + 1), Value::inline(self.0.clone()));
+        inputs.insert(inputs.len().min(KEY_INPUT + 1), Value::inline(self.state.clone()));
         let service = ActorService::of(&Node::of(ctx)?)?;
         // Boxed, because the task of every key has room for this future.
         let report = Box::pin(run(&service, job, id, inputs));
         let (change, finished) = match report.await {
             Report::Changed(change, finished) => (*change, finished),
+            Report::InputLost(index) => {
+                self.broken_lines.insert(id);
+                // The caller counts its inputs without the state.
+                reply.send(Report::InputLost(index - usize::from(index > KEY_INPUT)));
+                return Ok(());
+            }
             report => {
                 reply.send(report);
                 return Ok(());
             }
         };
         match Box::pin(state_in(&change)).await {
-            Ok(state) => self.0 = state,
+            Ok(state) => self.state = state,
             Err(error) => {
                 reply.send(Report::failed(error));
                 return Ok(());
