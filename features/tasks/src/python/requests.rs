@@ -7,7 +7,7 @@ use mobula_actors::{ActorRef, Fault};
 use mobula_decisions::placement::{Capacity, Dimension};
 use mobula_environments::{DriverRequest, DriverState, PythonCode};
 use mobula_net::Rights;
-use mobula_node::{Member, Node, Standing};
+use mobula_node::{Member, Node, Standing, extension};
 use serde_json::json;
 
 use super::job::environment_of;
@@ -94,7 +94,15 @@ pub(super) fn status(node: &Node, owner: &Owner) -> Loaded {
             "free_resources": BTreeMap::from_iter(free.resources()),
         })
     };
-    let nodes: Vec<_> = node.members().into_iter().filter(runs_python).map(describe).collect();
-    let status = json!({"node": node.id().map(|id| id.to_string()), "nodes": nodes, "tasks": owner.stats.status(), "store": owner.store.usage()});
+    let members = node.members();
+    let is_previous = |member: &Member| extension::is_of_previous_release(node, member.node);
+    let has_previous_release = members.iter().any(is_previous);
+    let status = json!({
+        "node": node.id().map(|id| id.to_string()),
+        "nodes": Vec::from_iter(members.into_iter().filter(runs_python).map(describe)),
+        "tasks": owner.stats.status(),
+        "store": owner.store.usage(),
+        "has_previous_release": has_previous_release,
+    });
     Loaded::new(status.to_string())
 }
