@@ -122,6 +122,20 @@ class Combining(TestCase):
         firsts = rows.group_by("key", first="first_value(n order by n)").to_arrow()["first"]
         self.assertEqual(firsts.to_pylist(), [*range(1, 4_999), 0])
 
+    def test_a_sum_of_integers_is_exact_or_fails(self):
+        unsigned = pa.array([2**63, 1, 1], pa.uint64())
+        rows = mobula.from_arrow(pa.table({"sum(é)": [2**62, 2**62, -3], "u": unsigned, "x": [0.5] * 3}))
+        sums = {
+            'sum("sum(é)")': 2**63 - 3,
+            "SUM (distinct u)": 2**63 + 1,
+            'sum(x) + sum("sum(é)") filter (where u = 1 and "sum(é)" < 0) / 2': 0.5,
+            "sum(u::decimal(38, 0) * 2)": 2**64 + 4,
+        }
+        result = rows.group_by([], {sql: sql for sql in sums}).to_arrow()
+        self.assertEqual((result.to_pylist(), result.schema.types[:2]), ([sums], [pa.int64(), pa.uint64()]))
+        with self.assertRaisesRegex(mobula.PipelineError, "beyond 64 bits"):
+            rows.group_by("x", half='sum(abs("sum(é)")) / 2').to_arrow()
+
     def test_a_filtered_data_frame_keeps_its_large_integers_and_loses_its_duplicates(self):
         ids = [2**60 + 1, 2**60 + 2, None]
         table = pa.table({"id": [*ids, ids[0]], "__index_level_0__": [0, 2, 3, 7]})

@@ -160,6 +160,7 @@ class Datasets(TestCase):
         self.assertEqual(groups.columns(), ["k", "count()", "spread"])
         self.assertEqual(rows.map_batches(lambda batch: batch).max("v"), 3)
         self.assertEqual(data.from_items([True, False, True]).sum(), 2)
+        self.assertRaisesRegex(PipelineError, "beyond 64 bits", data.from_items([2**62] * 2).sum)
         self.assertEqual((rows.unique("k"), rows.limit(0).sum("v")), (["b", "a", None], None))
         numbers = data.range(10)
         self.assertEqual([it.count() for it in numbers.split(3, equal=True)], [3, 3, 3])

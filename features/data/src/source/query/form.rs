@@ -338,7 +338,7 @@ impl Table<'_> {
     }
 }
 
-fn has_order_by(sql: &str) -> bool {
+pub(super) fn has_order_by(sql: &str) -> bool {
     let words: Vec<_> = sql.split_whitespace().map(str::to_lowercase).collect();
     words.windows(2).any(|pair| pair == ["order", "by"])
 }

@@ -14,6 +14,7 @@ mod form;
 #[cfg(feature = "sql")]
 mod memory;
 pub(crate) mod statement;
+mod sums;
 #[cfg(feature = "sql")]
 mod table;
 
@@ -66,10 +67,14 @@ impl Query {
         }
         let memory_bytes = options.memory_bytes as usize;
         let is_serial = matches!(form, Form::GroupBy { .. });
-        let statement = Statement { text: form.sql(&tables)?, tables, memory_bytes, is_serial };
-        let tables = &statement.tables;
-        let schema =
+        let text = sums::with_probes(form).sql(&tables)?;
+        let mut statement = Statement { text, tables, memory_bytes, is_serial };
+        let mut schema =
             engine.schema(&statement, control).map_err(|cause| refusal(&statement, cause))?;
+        if let Some((exact, columns)) = sums::exact(form, &schema) {
+            (statement.text, schema) = (exact.sql(&statement.tables)?, columns);
+        }
+        let tables = &statement.tables;
         let schema = columns::planned(&schema).map_err(failed)?;
         let mut outline = Outline::over(
             form.describe(&names),
@@ -143,7 +148,7 @@ impl Query {
             match self.attempt(attempt, output, control) {
                 Ok(result) => return Ok(result),
                 Err(Failure::OutOfMemory(cause)) => shortage = cause,
-                Err(Failure::Query(cause)) => return Err(failed(cause)),
+                Err(Failure::Query(cause)) => return Err(failed(sums::explained(cause))),
                 Err(Failure::Job(error)) => return Err(error),
             }
             tracing::debug!(target: "mobula::data", ?attempt, shortage, "a query ran out of memory");
