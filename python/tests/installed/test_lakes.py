@@ -21,6 +21,7 @@ import pyarrow.parquet as pq
 import skips
 from manual import pages
 from mobula import PipelineError
+from mobula._data.lakes import storage
 
 from support import REPOSITORY, TestCase
 
@@ -217,9 +218,10 @@ class Delta(AnyFormat, WithPartitions, TestCase):
         self.assertEqual(table["n"].to_pylist(), [n for n in range(1, 3_001) if n != 2_000])
         self.assertEqual(table["x"].to_pylist()[-2:], [None, "new"])
 
-    def test_an_empty_text_is_no_partition(self):
-        with self.assertRaisesRegex(PipelineError, "would read the empty text .* as null"):
-            self.write(rows(n=[1], shop=[""]), partition_by="shop")
+    def test_a_text_that_stands_for_null_is_no_partition(self):
+        for shop, shown in ("", "the empty text"), ("__HIVE_DEFAULT_PARTITION__",) * 2:
+            with self.assertRaisesRegex(PipelineError, f"would read {shown} .* as null"):
+                self.write(rows(n=[1], shop=[shop]), partition_by="shop")
 
     def test_a_table_that_was_replaced_or_cleaned_is_not_read(self):
         self.write(rows(n=[1]))
@@ -269,6 +271,16 @@ class Iceberg(AnyFormat, WithPartitions, TestCase):
         self.assertEqual(table["n"].type, pa.int64())
         self.assertEqual(self.read(columns="old").to_arrow().to_pydict(), {"old": [None]})
         self.assertEqual(self.read(snapshot_id=before).to_arrow()["old"].to_pylist(), ["x"])
+
+    def test_a_column_with_a_default_does_not_become_null(self):
+        from pyiceberg.types import LongType
+
+        with self.catalog.create_table("shop.sales", pa.schema({"n": pa.int64()})).update_schema() as update:
+            update.add_column("tax", LongType(), default_value=19)
+        with self.assertRaisesRegex(PipelineError, "`tax` has a default"):
+            self.write(rows(n=[1]), mode="append")
+        self.write(rows(n=[2], tax=[7]), mode="append")
+        self.assertEqual(self.own().to_pydict(), {"n": [2], "tax": [7]})
 
     def test_a_null_does_not_become_an_empty_list(self):
         table = pa.table({"parts": [[{"a": 1}], None, []]})
@@ -346,6 +358,11 @@ class Lance(AnyFormat, TestCase):
         expected = {"n": [1, 3, 1], "blob": [b"a", b"c", b"a"], "twice": [2, 6, 2]}
         self.assertEqual(self.read().to_arrow().to_pydict(), expected)
 
+    def test_ordered_categories_are_refused(self):
+        sizes = pa.DictionaryArray.from_arrays([1, 0], ["small", "large"], ordered=True)
+        with self.assertRaisesRegex(PipelineError, "no type for the dictionary.* in the column `size`"):
+            self.write(rows(size=sizes))
+
     def test_vectors_and_tensors_keep_their_types(self):
         vectors = pa.array([[1, 2, 3, 4]], pa.list_(pa.float32(), 4))
         tensors = pa.ExtensionArray.from_storage(pa.fixed_shape_tensor(pa.float32(), [2, 2]), vectors)
@@ -401,6 +418,10 @@ class InS3(TestCase):
         variables = {name: it for name, it in os.environ.items() if not name.startswith("AWS_")}
         variables.update(AWS_ENDPOINT=endpoint, AWS_ALLOW_HTTP="true", AWS_REGION="us-east-1")
         variables.update(AWS_EC2_METADATA_SERVICE_ENDPOINT=metadata, AWS_METADATA_ENDPOINT=metadata)
+        self.config = self.folder / "config"
+        self.config.touch()
+        variables.update(AWS_CONFIG_FILE=str(self.config), AWS_SHARED_CREDENTIALS_FILE=os.devnull)
+        variables.update(AWS_ENDPOINT_URL_STS=endpoint)
         # With this, deltalake looks for credentials as it does without an endpoint.
         variables.update(AWS_FORCE_CREDENTIAL_LOAD="true")
         patch = mock.patch.dict(os.environ, variables, clear=True)
@@ -446,6 +467,30 @@ class InS3(TestCase):
                     read(table, **options)
                 with mock.patch.dict(os.environ, AWS_SKIP_SIGNATURE="true"):
                     self.assertEqual(read(table, **options).schema().names, ["n"])
+
+    def test_a_profile_or_a_role_takes_the_place_of_the_key(self):
+        (self.folder / "token").write_text("the-token")
+        role = {
+            "AWS_ROLE_ARN": "arn:aws:iam::123456789012:role/lake",
+            "AWS_WEB_IDENTITY_TOKEN_FILE": str(self.folder / "token"),
+            "AWS_DEFAULTS_MODE": "auto",
+        }
+        key = "aws_access_key_id = of-the-profile\naws_secret_access_key = s"
+        self.config.write_text(
+            f"[profile work]\n{key}\nregion = eu-north-1\nendpoint_url = {os.environ['AWS_ENDPOINT']}\n"
+            f"[profile chained]\n{key}\nrole_arn = r\nsource_profile = work\n"
+            f"[profile apart]\n{key}\nservices = own\n"
+        )
+        with mock.patch.dict(os.environ, role):
+            for name, (table, options) in self.formats.items():
+                getattr(rows(n=[1]), f"write_{name}")(f"{table}_of_role", **options)
+            endpoint = os.environ.pop("AWS_ENDPOINT")
+            os.environ.update(AWS_PROFILE="work", AWS_REGION="")
+            found = storage.S3.from_variables().with_credentials()
+            self.assertEqual(found, ("of-the-profile", "s", "", False, "eu-north-1", endpoint))
+            for profile, message in ("chained", "export-credentials"), ("apart", "set AWS_ENDPOINT"):
+                os.environ["AWS_PROFILE"] = profile
+                self.assertRaisesRegex(ValueError, message, storage.options, "s3://lake/delta")
 
     def test_other_stores_are_refused(self):
         for read in (mobula.read_delta, mobula.read_iceberg, mobula.read_lance):

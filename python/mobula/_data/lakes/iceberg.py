@@ -33,10 +33,10 @@ class CheckedFiles(PyArrowFileIO):  # type: ignore[misc]
             return super()._initialize_fs(scheme, netloc)
         s3 = storage.S3.from_variables()
         given = {name.replace("client.", "s3."): it for name, it in sorted(self.properties.items())}
-        settings = {"s3.region": s3.region, "s3.endpoint": s3.endpoint}
+        settings: dict[str, str] = {}
         has_key = given.get("s3.access-key-id") and given.get("s3.secret-access-key")
         if not has_key and str(given.get("s3.anonymous")).lower() != "true":
-            s3.check_credentials()
+            s3 = s3.with_credentials()
             key = {
                 "s3.access-key-id": s3.key,
                 "s3.secret-access-key": s3.secret,
@@ -45,6 +45,7 @@ class CheckedFiles(PyArrowFileIO):  # type: ignore[misc]
             settings.update({"s3.anonymous": "true"} if s3.is_public else key)
         if not given.get("s3.region"):
             s3.check_region()
+        settings.update({"s3.region": s3.region, "s3.endpoint": s3.endpoint})
         merged = {name: it for name, it in [*settings.items(), *given.items()] if it}
         return PyArrowFileIO(merged).fs_by_scheme(scheme, netloc)
 
