@@ -180,3 +180,15 @@ fn the_parsers_stand_their_corpus_and_every_cut_of_it() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_note_says_that_integers_beyond_64_bits_are_rounded() {
+    let huge = "123456789012345678901234567890";
+    for (value, note_count) in [(huge.to_owned(), 1), (format!("{huge}.5"), 0)] {
+        let folder = Folder::new();
+        let lines = format!("{{\"n\": 0.5, \"s\": \"{huge}\"}}\n{{\"n\": {value}}}\n");
+        let rows = Pipeline::json_lines(folder.write("a.jsonl", &lines));
+        let notes = folder.run(rows).await.unwrap().notes;
+        assert_eq!(notes.iter().filter(|it| it.contains("beyond 64 bits")).count(), note_count);
+    }
+}

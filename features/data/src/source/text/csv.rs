@@ -103,6 +103,7 @@ impl Inspector for Typer<'_> {
             rows: grid.count() as u64,
             has_bad_rows: rows.len() < grid.count(),
             needs_care: false,
+            ..Counted::default()
         })
     }
 }

@@ -21,12 +21,19 @@ use crate::rules::Rules;
 use crate::source::Source;
 use crate::source::listing::Listing;
 
+const HUGE_INTEGERS: &str = "it has integers beyond 64 bits, which a column of numbers rounds to floats; write them in quotes";
+
 pub(in crate::source) fn open(
     mut listing: Listing,
     options: &TextOptions,
 ) -> Result<Arc<dyn Source>> {
     let rules = listing.rules;
     let mut scanned = scan(&mut listing, &Typer { options: options.under(rules), rules })?;
+    for file in &mut scanned {
+        if file.segments.iter().any(|(_, counted)| counted.has_huge_integers) {
+            file.notes.push(HUGE_INTEGERS.into());
+        }
+    }
     let mut kind = Kind::Null;
     scanned.iter_mut().flat_map(|file| file.findings.drain(..)).for_each(|found| kind.merge(found));
     if let Kind::Object(columns, _) = &mut kind {
@@ -99,10 +106,12 @@ impl Inspector for Typer {
         let lines = segment.into_lines();
         let mut counted = Counted { rows: lines.count() as u64, ..Counted::default() };
         for line in lines.range(0..lines.count()) {
-            match line.map(|(_, text)| (!kind.covers(text)).then(|| parse(text, self.rules))) {
+            let parsed = |text| (text, parse(text, self.rules));
+            match line.map(|(_, text)| (!kind.covers(text)).then(|| parsed(text))) {
                 Ok(None) => {}
-                Ok(Some(Ok((object, replacement)))) => {
+                Ok(Some((text, Ok((object, replacement))))) => {
                     counted.needs_care |= replacement.is_some();
+                    counted.has_huge_integers |= has_huge_integer(text);
                     kind.merge(Kind::of(Value::Object(object), self.rules));
                 }
                 _ => (counted.has_bad_rows, counted.needs_care) = (true, true),
@@ -133,14 +142,30 @@ fn parse(text: &str, rules: Rules) -> Result<(Map<String, Value>, Option<String>
     Ok((object, replacement))
 }
 
-/// Python writes `NaN` for a missing number.
-fn without_nan(text: &str) -> String {
-    let (mut valid, mut is_quoted, mut is_escaped) =
-        (String::with_capacity(text.len()), false, false);
-    for character in text.chars() {
-        valid.push(character);
+fn has_huge_integer(text: &str) -> bool {
+    let unquoted: String = with_quoting(text).filter(|it| !it.1).map(|it| it.0).collect();
+    unquoted.split(|it: char| !it.is_alphanumeric() && !"+-.".contains(it)).any(|word| {
+        let digits = word.trim_start_matches('-');
+        let is_integer = !digits.is_empty() && digits.bytes().all(|it| it.is_ascii_digit());
+        is_integer && word.parse::<i64>().is_err() && word.parse::<u64>().is_err()
+    })
+}
+
+/// Yields each character, and whether it is within a string.
+fn with_quoting(text: &str) -> impl Iterator<Item = (char, bool)> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    text.chars().map(move |character| {
         is_quoted ^= character == '"' && !is_escaped;
         is_escaped = character == '\\' && !is_escaped;
+        (character, is_quoted)
+    })
+}
+
+/// Python writes `NaN` for a missing number.
+fn without_nan(text: &str) -> String {
+    let mut valid = String::with_capacity(text.len());
+    for (character, is_quoted) in with_quoting(text) {
+        valid.push(character);
         if !is_quoted && valid.ends_with("NaN") {
             valid.replace_range(valid.len() - 3.., "null");
         }

@@ -294,6 +294,10 @@ impl<'de> Visitor<'de> for &Kind {
     }
 
     fn visit_f64<E: de::Error>(self, number: f64) -> Result<(), E> {
+        // Only the text shows whether it is an integer, which a float would round.
+        if matches!(self, Kind::Float) && number.abs() >= i64::MAX as f64 {
+            return Err(wider());
+        }
         self.require(&Scalar::Float(number, ""))
     }
 

@@ -42,7 +42,7 @@ impl Inspector for Counter {
     fn inspect(&self, (): &(), segment: Segment, (): &mut ()) -> Result<Counted, Fault> {
         let lines = segment.into_lines();
         let has_bad_rows = lines.range(0..lines.count()).any(|line| line.is_err());
-        Ok(Counted { rows: lines.count() as u64, has_bad_rows, needs_care: false })
+        Ok(Counted { rows: lines.count() as u64, has_bad_rows, ..Counted::default() })
     }
 }
 

@@ -39,6 +39,8 @@ pub(super) struct Counted {
     pub(super) has_bad_rows: bool,
     /// Whether some row has to be changed before it can be converted.
     pub(super) needs_care: bool,
+    /// Whether some line of JSON has an integer beyond 64 bits.
+    pub(super) has_huge_integers: bool,
 }
 
 /// What the pass has found in a file.
