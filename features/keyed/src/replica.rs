@@ -24,6 +24,9 @@ pub(crate) type Awaited = BTreeMap<u64, BTreeMap<NodeId, bool>>;
 #[derive(Default)]
 pub(crate) struct Replica {
     pub(crate) entries: BTreeMap<String, Entry>,
+    /// Whether this node has owned the shard or been its backup, and has not been told to drop its copy. The
+    /// entries do not say that, since a shard may be empty.
+    pub(crate) has_copy: bool,
     /// The latest term that has claimed the shard, and its node.
     pub(crate) promised: Option<(u64, NodeId)>,
     pub(crate) ownership: Option<Ownership>,
@@ -115,6 +118,7 @@ impl Replica {
 
     /// Drops a copy that is no longer needed.
     pub(crate) fn clear(&mut self) {
+        self.has_copy = false;
         self.entries.clear();
         self.agenda.clear();
     }

@@ -151,9 +151,11 @@ impl<A: Kind> Shards<A> {
 
     fn store(&self, update: Update, from: NodeId) -> Result<(), Shard> {
         let Update { shard, term, entries } = update;
-        self.if_owner(shard, term, from, |replica| replica.merge(entries))
-            .then_some(())
-            .ok_or(shard)
+        let store = |replica: &mut Replica| {
+            replica.has_copy = true;
+            replica.merge(entries);
+        };
+        self.if_owner(shard, term, from, store).then_some(()).ok_or(shard)
     }
 
     /// Applies a change that `node` asks for, unless the shard has a later owner.

@@ -1,7 +1,8 @@
 //! Takes over the shards that the view assigns to this node.
 //!
-//! Invariant **KO-1**: a node claims a shard only if no other claim has reached it since it asked for the handover.
-//! The hosts have agreed to end the ownership that they had then, and a later owner would lose its running actors.
+//! - **KO-1** A node claims a shard only if no other claim has reached it since it asked for the handover. The hosts
+//!   have agreed to end the ownership that they had then, and a later owner would lose its running actors.
+//! - **KO-2** A node that finds no copy of a shard whose owner has gone logs an error.
 
 use std::sync::Arc;
 
@@ -21,13 +22,24 @@ const MOVING_MAX: usize = 16;
 impl<A: Kind> Shards<A> {
     /// Takes over shards until the node ends.
     pub(crate) async fn keep_balanced(self: Arc<Self>) {
+        let mut lost = 0;
         while self.directory.node().is_some() {
             let view = self.directory.view();
             let missing = (0..=Shard::MAX).filter(|shard| self.must_claim(*shard, &view));
             let missing: Vec<_> = missing.take(MOVING_MAX).collect();
-            if missing.is_empty() || self.take_over(&missing, &view).await.is_none() {
-                tokio::time::sleep(VIEW_INTERVAL).await;
+            if !missing.is_empty()
+                && let Some(without_copy) = self.take_over(&missing, &view).await
+            {
+                lost += without_copy;
+                continue;
             }
+            if let shards @ 1.. = std::mem::take(&mut lost) {
+                tracing::error!(
+                    target: "mobula::keyed", kind = A::NAME, node = %self.me, shards,
+                    "the hosts that had copies of some shards are dead or cut off, so the keys of those start with empty state: lose only one host at a time, or use entities"
+                );
+            }
+            tokio::time::sleep(VIEW_INTERVAL).await;
         }
     }
 
@@ -44,7 +56,8 @@ impl<A: Kind> Shards<A> {
             .is_some_and(|held| view.hosts.iter().all(|host| held.consulted.contains(host)))
     }
 
-    async fn take_over(self: &Arc<Self>, shards: &[Shard], view: &View) -> Option<()> {
+    /// Returns how many of the shards are lost (KO-2), or `None` if it has to be tried again.
+    async fn take_over(self: &Arc<Self>, shards: &[Shard], view: &View) -> Option<usize> {
         let others = || view.hosts.iter().copied().filter(|host| *host != self.me);
         let promises = Vec::from_iter(shards.iter().map(|it| self.replicas.get(*it).promised));
         // A claim that leaves out a host would give outdated copies a later term.
@@ -61,22 +74,28 @@ impl<A: Kind> Shards<A> {
             leavers.push((host, keys));
         }
         let term = term.saturating_add(1);
-        for (shard, promised) in shards.iter().zip(promises) {
+        for (shard, promised) in shards.iter().zip(&promises) {
             let mut replica = self.replicas.get(*shard);
             // KO-1.
-            if replica.promised != promised || !replica.promise(term, self.me) {
+            if replica.promised != *promised || !replica.promise(term, self.me) {
                 return None;
             }
         }
         tracing::debug!(target: "mobula::keyed", term, ?shards, "claiming shards");
         let merged = join_all(others().map(|host| self.claim_and_merge(host, shards, term))).await;
         merged.into_iter().collect::<Option<()>>()?;
+        let is_lost = |(shard, promised): &(&Shard, Option<(u64, NodeId)>)| {
+            let replica = self.replicas.get(**shard);
+            let has_gone = promised.is_some_and(|(_, owner)| !view.hosts.contains(&owner));
+            has_gone && !replica.has_copy && replica.entries.is_empty()
+        };
+        let lost = shards.iter().zip(promises).filter(is_lost).count();
         leavers.push((self.me, self.activations.leavers(shards)));
         shards.iter().for_each(|shard| self.begin_serving(*shard, term, view, &leavers));
         shards.iter().for_each(|shard| self.start_subscribers(*shard));
         self.replicas.changed.notify_one();
         self.replicas.awaits.notify_one();
-        Some(())
+        Some(lost)
     }
 
     /// Returns the highest term that `host` has seen, and the keys that are still leaving it.
@@ -119,6 +138,7 @@ impl<A: Kind> Shards<A> {
         if replica.promised != Some((term, self.me)) || !self.directory.owns(shard) {
             return;
         }
+        replica.has_copy = true;
         let ownership = replica
             .ownership
             .get_or_insert_with(|| Ownership { since: term, ..Ownership::default() });

@@ -1,5 +1,6 @@
 //! Keyed actors on clusters over loopback.
 
+use std::fmt::Debug;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -10,7 +11,11 @@ use mobula_keyed::limits::STATE_BYTES_MAX;
 use mobula_keyed::{KeyedBuilder, KeyedNode, KeyedStatus};
 use mobula_node::testing::{Cluster, eventually};
 use mobula_node::{Node, NodeBuilder};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tracing::field::Field;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Level, Metadata, Subscriber};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -57,6 +62,31 @@ impl Actor for Note {
     fn checkpoint(&self) -> Option<Result<Bytes, Fault>> {
         Some(postcard::to_allocvec(&self.0).map(Bytes::from).map_err(Fault::from))
     }
+}
+
+/// The fields of each error in the log.
+static ERRORS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+struct ErrorLog;
+
+impl Subscriber for ErrorLog {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.is_event() && *metadata.level() == Level::ERROR
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        let mut fields = Vec::new();
+        event.record(&mut |_: &Field, value: &dyn Debug| fields.push(format!("{value:?}")));
+        ERRORS.lock().push(fields.join(" "));
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
 }
 
 fn member() -> NodeBuilder {
@@ -131,6 +161,24 @@ async fn keys_spread_over_new_nodes_with_exactly_one_copy_each() {
     assert!(
         join_all((0..600).map(|key| save(&third, key, ""))).await.iter().all(|note| *note == text)
     );
+}
+
+/// KO-2.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_loss_of_both_copies_is_logged_but_not_that_of_one() {
+    // It is global, because each node logs from a thread of its own.
+    tracing::subscriber::set_global_default(ErrorLog).unwrap();
+    let first = member().host_keyed::<Note>().start().await.unwrap();
+    let (second, third, fourth) = (host(&first).await, host(&first).await, host(&first).await);
+    let id = first.id().unwrap().to_string();
+    let is_logged =
+        || ERRORS.lock().iter().any(|it| it.contains(&id) && it.contains("empty state"));
+    settled(&[&first, &second, &third, &fourth]).await;
+    drop(fourth);
+    settled(&[&first, &second, &third]).await;
+    assert!(!is_logged());
+    drop((second, third));
+    eventually(async || is_logged()).await;
 }
 
 #[tokio::test]
