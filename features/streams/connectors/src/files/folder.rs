@@ -9,7 +9,7 @@ use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 
 use super::left_out::LeftOut;
-use super::{existing, failed, modified_ns};
+use super::{changed_ns, existing, failed, modified_ns};
 
 /// The pause between listings for each file in the folder, if the folder's timestamp has changed.
 const PAUSE_IF_CHANGED: Duration = Duration::from_micros(4);
@@ -27,6 +27,9 @@ pub(super) struct Earlier {
     /// Covers their names and sizes.
     checksum: u32,
     modified_ns: u64,
+    /// Earlier releases have not noted this.
+    #[serde(default)]
+    changed_ns: Option<u64>,
 }
 
 #[derive(Default)]
@@ -34,10 +37,12 @@ pub(super) struct Folder {
     pub(super) path: PathBuf,
     pub(super) earlier: Earlier,
     pub(super) left_out: LeftOut,
+    /// A file that was written or moved in after its turn, although the sizes do not show it.
+    pub(super) touched: Option<PathBuf>,
     known: HashSet<String>,
     waiting: BTreeSet<Ranked>,
-    /// The files that have been read, with their sizes. The first is the next to be checked.
-    done: VecDeque<(String, u64)>,
+    /// The files that have been read, with their sizes and timestamps. The first is the next to be checked.
+    done: VecDeque<(String, u64, u64)>,
     listed: Option<Listing>,
     audited: Option<Instant>,
 }
@@ -60,10 +65,13 @@ impl Folder {
         folder.known.insert(current.to_owned());
         folder.list("")?;
         let later = folder.waiting.split_off(&ranked(current.to_owned()));
-        let mut newest = (0, String::new());
+        let (mut newest, mut last_changed) = ((0, String::new()), (0, String::new()));
         for (_, name) in std::mem::replace(&mut folder.waiting, later) {
             let Some(metadata) = folder.metadata(&name)? else { continue };
-            newest = newest.max((modified_ns(&metadata), name.clone()));
+            if metadata.len() > 0 {
+                newest = newest.max((modified_ns(&metadata), name.clone()));
+                last_changed = last_changed.max((changed_ns(&metadata), name.clone()));
+            }
             folder.finish(name, Some(&metadata));
         }
         let found = folder.earlier;
@@ -73,6 +81,14 @@ impl Folder {
                 "a file before {current} is new or has changed, probably {}: {REMEDY}",
                 newest.1
             )));
+        }
+        // The sum cannot show a file with an old timestamp that has taken the place of larger ones.
+        let may_hide_a_file = found.checksum != stored.checksum
+            && stored.changed_ns.is_some_and(|time| last_changed.0 > time);
+        if newest.0 > stored.modified_ns {
+            folder.touched = Some(folder.path.join(newest.1));
+        } else if may_hide_a_file {
+            folder.touched = Some(folder.path.join(last_changed.1));
         }
         Ok(folder)
     }
@@ -119,20 +135,27 @@ impl Folder {
     }
 
     fn finish(&mut self, name: String, metadata: Option<&Metadata>) {
-        let bytes = metadata.map_or(0, Metadata::len);
+        let (bytes, modified) = metadata.map_or((0, 0), |it| (it.len(), modified_ns(it)));
         self.earlier.bytes += bytes;
         self.earlier.checksum = self.earlier.checksum.wrapping_add(checksum(&name, bytes));
-        self.earlier.modified_ns = self.earlier.modified_ns.max(metadata.map_or(0, modified_ns));
+        self.earlier.modified_ns = self.earlier.modified_ns.max(modified);
+        self.earlier.changed_ns = self.earlier.changed_ns.max(metadata.map(changed_ns));
         if !name.is_empty() {
-            self.done.push_back((name, bytes));
+            self.done.push_back((name, bytes, modified));
         }
     }
 
     fn audit(&mut self, files: usize) -> Result<(), Fault> {
         for _ in 0..files.min(self.done.len()) {
-            let (name, bytes) = &self.done[0];
+            let (name, bytes, modified) = &self.done[0];
             match self.metadata(name)? {
-                Some(found) if found.len() == *bytes => self.done.rotate_left(1),
+                Some(found) if found.len() == *bytes => {
+                    if modified_ns(&found) != *modified {
+                        self.touched = Some(self.path.join(name));
+                        self.done[0].2 = modified_ns(&found);
+                    }
+                    self.done.rotate_left(1);
+                }
                 Some(_) => {
                     return Err(Fault::permanent(format!(
                         "{name} has changed after its {bytes} bytes were read and a later file was begun: {REMEDY}"

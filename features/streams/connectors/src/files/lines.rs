@@ -10,7 +10,7 @@ use memchr::{memchr, memmem};
 use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 
-use super::{existing, failed, version};
+use super::{existing, failed, modified_ns, version};
 use crate::{FETCH_BYTES, RECORD_BYTES_MAX};
 
 /// An archive needs two digits for each byte of a binary record.
@@ -42,6 +42,8 @@ pub(super) struct Lines {
     /// How much of an over-long line lies before the cursor.
     dropped: u64,
     grown_at: Instant,
+    /// Since when the file has had a new timestamp without having grown.
+    touched_at: Option<Instant>,
 }
 
 impl Lines {
@@ -55,10 +57,18 @@ impl Lines {
             )));
         }
         let file = File::open(&path).map_err(failed(&path))?;
-        let (buffer, start, cursor, searched, dropped) = Default::default();
-        let grown_at = Instant::now();
-        let mut lines =
-            Self { path, file, metadata, buffer, start, cursor, searched, dropped, grown_at };
+        let mut lines = Self {
+            path,
+            file,
+            metadata,
+            buffer: Bytes::new(),
+            start: 0,
+            cursor: 0,
+            searched: 0,
+            dropped: 0,
+            grown_at: Instant::now(),
+            touched_at: None,
+        };
         lines.load(mark)?;
         Ok(Some(lines))
     }
@@ -99,9 +109,12 @@ impl Lines {
             // Editors and rsync append by replacing the file.
             self.file = File::open(&self.path).map_err(failed(&self.path))?;
         }
+        let modified = modified_ns(&self.metadata);
         self.load(self.mark())?;
         if self.end() > end {
-            self.grown_at = Instant::now();
+            (self.grown_at, self.touched_at) = (Instant::now(), None);
+        } else if modified_ns(&self.metadata) != modified {
+            self.touched_at.get_or_insert_with(Instant::now);
         }
         Ok(self.end() > end || memchr(b'\n', &self.buffer[self.cursor..]).is_some())
     }
@@ -120,6 +133,12 @@ impl Lines {
     /// Whether the rest of the last line is probably about to arrive.
     pub(super) fn is_being_written(&self) -> bool {
         self.grown_at.elapsed() < UNFINISHED_WAIT && self.unread_bytes() > 0
+    }
+
+    /// Returns the path, once, if the file was written without growing. That takes a while to be sure, because
+    /// an append changes the timestamp before the size.
+    pub(super) fn take_touched(&mut self) -> Option<PathBuf> {
+        self.touched_at.take_if(|at| at.elapsed() >= UNFINISHED_WAIT).map(|_| self.path.clone())
     }
 
     fn end(&self) -> u64 {

@@ -80,6 +80,18 @@ fn version(metadata: &Metadata) -> (u64, u64) {
     (inode, modified_ns(metadata))
 }
 
+/// Returns when a file was last written, moved or given other rights. Unlike its timestamp, no copy keeps that.
+fn changed_ns(metadata: &Metadata) -> u64 {
+    #[cfg(unix)]
+    let time = {
+        use std::os::unix::fs::MetadataExt;
+        metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec()) as u64
+    };
+    #[cfg(not(unix))]
+    let time = modified_ns(metadata);
+    time
+}
+
 fn modified_ns(metadata: &Metadata) -> u64 {
     let time = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
     time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos() as u64

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::folder::{Earlier, Folder};
 use super::lines::{Lines, Mark};
-use super::{failed, require_local, version};
+use super::{failed, modified_ns, require_local, version};
 use crate::{Fetched, Input, Locator, Outcome, Position, Reader, Record, Rest, unknown_option};
 
 /// A reader that never ends can locate the records of so many files.
@@ -54,6 +54,8 @@ struct LinesReader {
     folder: Option<Folder>,
     lines: Option<Lines>,
     place: Place,
+    /// The current file, if it was written without growing while the stream was down.
+    touched: Option<PathBuf>,
     /// The files that were begun, each after the number of lines before it.
     begun: Arc<Mutex<VecDeque<(u64, PathBuf)>>>,
 }
@@ -87,9 +89,15 @@ impl LinesInput {
                 place.file
             )));
         }
+        let is_touched = lines.as_ref().is_some_and(|Lines { metadata, .. }| {
+            position.is_some()
+                && metadata.len() == place.mark.byte
+                && modified_ns(metadata) != place.version.1
+        });
+        let touched = is_touched.then(|| path.clone());
         let recent = place.recent.iter().map(|(before, name)| (*before, self.path.join(name)));
         let begun = Arc::new(Mutex::new(recent.chain([(place.lines_before, path)]).collect()));
-        Ok(LinesReader { input: self.clone(), folder, lines, place, begun })
+        Ok(LinesReader { input: self.clone(), folder, lines, place, touched, begun })
     }
 }
 
@@ -148,11 +156,21 @@ impl Reader for LinesReader {
     }
 
     fn take_warnings(&mut self) -> Vec<String> {
-        let Some(folder) = &mut self.folder else { return Vec::new() };
-        if self.input.follows {
-            folder.left_out.excuse_unfinished();
+        let current = self.touched.take().or_else(|| self.lines.as_mut()?.take_touched());
+        let earlier = self.folder.as_mut().and_then(|folder| folder.touched.take());
+        let mut warnings = Vec::from_iter(current.into_iter().chain(earlier).map(|path| {
+            format!(
+                "{} was written or moved in after the stream had passed it, and is not read again: if it has new or corrected lines, add them at the end of the source",
+                path.display()
+            )
+        }));
+        if let Some(folder) = &mut self.folder {
+            if self.input.follows {
+                folder.left_out.excuse_unfinished();
+            }
+            warnings.extend(folder.left_out.take_warning(&folder.path));
         }
-        Vec::from_iter(folder.left_out.take_warning(&folder.path))
+        warnings
     }
 
     fn locator(&self) -> Locator {

@@ -1,5 +1,8 @@
 //! What a source of files tells a person: the files that it leaves out, and where a record is.
 
+use std::fs::{self, File};
+use std::time::{Duration, SystemTime};
+
 use mobula_connectors::{Input, LinesInput, Rest};
 use mobula_node::testing::eventually;
 use mobula_streams::{Sink, Source};
@@ -29,6 +32,54 @@ async fn files_of_lines_that_are_left_out_are_named_once() {
 }
 
 #[tokio::test]
+async fn an_edit_that_keeps_the_size_of_a_file_has_a_warning_also_after_a_restart() {
+    for name in ["earlier", "latest"] {
+        let (folder, lines) = (Folder::new(), "1\n".repeat(600));
+        folder.append("earlier", &lines);
+        folder.append("latest", &lines);
+        let input = following(folder.path());
+        let mut reader = open(&input, None).await.unwrap();
+        let position = drain(&mut reader).await.unwrap().1.pop();
+        let restarted = async || open(&input, position.as_deref()).await.unwrap().take_warnings();
+        assert_eq!((reader.take_warnings(), restarted().await), (vec![], vec![]));
+
+        let edited = folder.append(".edited", lines.replacen('1', "2", 1));
+        let later = SystemTime::now() + Duration::from_secs(1);
+        File::open(&edited).unwrap().set_modified(later).unwrap();
+        fs::rename(edited, folder.join(name)).unwrap();
+        let warning = eventually(async || {
+            assert_eq!(drain(&mut reader).await.unwrap().0, [""; 0]);
+            reader.take_warnings().pop()
+        })
+        .await;
+        assert!(warning.contains(&format!("{name} was written")), "{warning}");
+        assert_eq!((reader.take_warnings(), restarted().await), (vec![], vec![warning]));
+    }
+}
+
+#[tokio::test]
+async fn an_old_file_that_is_moved_in_while_a_larger_one_is_deleted_has_a_warning() {
+    let folder = Folder::new();
+    for name in ["1", "3", "4"] {
+        folder.append(name, "1\n2\n");
+    }
+    let input = LinesInput::new(folder.path());
+    let position = read(&input, None).await.unwrap().1.pop();
+    let restarted = async || open(&input, position.as_deref()).await.unwrap().take_warnings();
+    fs::remove_file(folder.join("1")).unwrap();
+    assert_eq!(restarted().await, [""; 0]);
+    // The clock of the file system may not have ticked yet.
+    let warning = eventually(async || {
+        let old = folder.append(".old", "1\n");
+        File::open(&old).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        fs::rename(old, folder.join("2")).unwrap();
+        restarted().await.pop()
+    })
+    .await;
+    assert!(warning.contains("2 was written or moved in"), "{warning}");
+}
+
+#[tokio::test]
 async fn a_line_of_an_earlier_file_is_located_after_a_restart() {
     let folder = Folder::new();
     let first = folder.append("a", "1\n\n2\n");
@@ -38,6 +89,7 @@ async fn a_line_of_an_earlier_file_is_located_after_a_restart() {
     let mut position: Value = read(&input, None).await.unwrap().1[2].parse().unwrap();
     // These depend on the file system.
     (position["version"], position["earlier"]["modified_ns"]) = (json!([0, 0]), json!(0));
+    position["earlier"].as_object_mut().unwrap().remove("changed_ns").unwrap();
     assert_eq!(position, stored.parse::<Value>().unwrap());
 
     folder.append("c", "4\n");
