@@ -27,6 +27,7 @@ mod topics;
 mod transactions;
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::RandomState;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::{fmt, io, thread};
@@ -48,6 +49,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     topics: BTreeMap<String, Vec<log::Log>>,
+    topic_ids: RandomState,
     groups: HashMap<String, groups::Group>,
     /// The producers that have a transactional id.
     producers: HashMap<String, transactions::Producer>,

@@ -1,6 +1,6 @@
 //! The requests that create and describe topics, and that find this broker.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::BuildHasher;
 use std::net::SocketAddr;
 
 use kafka_protocol::ResponseError;
@@ -36,7 +36,12 @@ impl State {
     }
 
     pub(crate) fn name_of(&self, id: u128) -> Option<String> {
-        self.topics.keys().find(|name| id_of(name) == id).cloned()
+        self.topics.keys().find(|name| self.id_of(name) == id).cloned()
+    }
+
+    /// A topic is never deleted, so its name can decide its id on one broker.
+    fn id_of(&self, name: &str) -> u128 {
+        (1 << 64) | u128::from(self.topic_ids.hash_one(name))
     }
 
     pub(crate) fn create_topics(&mut self, request: &CreateTopicsRequest) -> CreateTopicsResponse {
@@ -103,7 +108,7 @@ impl State {
                 .with_replica_nodes(vec![ME])
                 .with_isr_nodes(vec![ME])
         });
-        let id = format!("{:032x}", id_of(name)).parse().expect("32 digits are a UUID");
+        let id = format!("{:032x}", self.id_of(name)).parse().expect("32 digits are a UUID");
         topic.with_topic_id(id).with_partitions(partitions.collect())
     }
 }
@@ -122,9 +127,4 @@ pub(crate) fn configs(request: &DescribeConfigsRequest) -> DescribeConfigsRespon
             .with_configs(configs.to_vec())
     });
     DescribeConfigsResponse::default().with_results(results.collect())
-}
-
-/// A topic is never deleted, so its name can decide its id.
-fn id_of(name: &str) -> u128 {
-    (1 << 64) | u128::from(BuildHasherDefault::<DefaultHasher>::default().hash_one(name))
 }

@@ -90,7 +90,7 @@ async fn messages_are_read_in_order_from_a_position() {
 }
 
 #[tokio::test]
-async fn a_subject_selects_messages() {
+async fn a_subject_selects_messages_and_only_other_gaps_have_a_warning() {
     let Some(server) = Server::start().await else { return };
     let mut reader = open(&server.input("SHOP", &[("subject", "shop.*.eu")]), None).await;
     assert_eq!(read(&mut *reader, 0, 0).await, []);
@@ -98,6 +98,15 @@ async fn a_subject_selects_messages() {
         server.send(subject, [subject]).await;
     }
     assert_eq!(texts(&read(&mut *reader, 0, 2).await), ["shop.paid.eu", "shop.sent.eu"]);
+    assert_eq!(reader.take_warnings(), [""; 0]);
+
+    // Without a subject, a gap is a loss unless it was there when the stream began.
+    server.context.get_stream("SHOP").await.unwrap().delete_message(3).await.unwrap();
+    for (position, warnings) in [(None, 0), (Some("2"), 1)] {
+        let mut reader = open(&server.input("SHOP", &[]), position).await;
+        read(&mut *reader, 0, 2).await;
+        assert_eq!(reader.take_warnings().len(), warnings);
+    }
 }
 
 #[tokio::test]

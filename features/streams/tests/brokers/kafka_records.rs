@@ -85,14 +85,36 @@ async fn the_first_rows_of_a_table_keep_the_time_0_through_compaction_and_a_rest
     let topic = Topic::on_test_broker(1);
     topic.send_rows(5, &[("a", Some("1")), ("b", Some("1")), ("a", Some("2")), ("b", None)]);
     let mut table = topic.input().table();
-    let positions = table.first_positions("test").await.unwrap();
+    let positions = table.first_positions().await.unwrap();
     topic.send_rows(6, &[("c", Some("1"))]);
     topic.broker().compact("events", 0);
-    let rows = read(&mut *open(&table, Some(&positions[0].1)).await, 0, 2).await;
+    let mut reader = open(&table, Some(&positions[0].1)).await;
+    let rows = read(&mut *reader, 0, 2).await;
+    assert_eq!(reader.take_warnings(), [""; 0]);
     let rows: Vec<_> = rows.iter().map(|row| (row.offset, row.time)).collect();
     assert_eq!(rows, [(2, Some(0)), (4, Some(6))]);
     assert_eq!(read(&mut *begin(&table).await, 0, 2).await[1].time, Some(0));
     assert!(table.set("start", "end").unwrap_err().contains("needs all its rows"));
+}
+
+#[tokio::test]
+async fn a_table_warns_of_rows_that_were_compacted_before_it_has_read_them() {
+    let topic = Topic::on_test_broker(1);
+    let table = topic.input().table();
+    let positions = table.first_positions().await.unwrap();
+    topic.send_rows(5, &[("a", Some("1")), ("a", Some("2"))]);
+    topic.send_rows(6, &[("b", Some("1"))]);
+    topic.broker().compact("events", 0);
+    let mut reader = open(&table, Some(&positions[0].1)).await;
+    read(&mut *reader, 0, 2).await;
+    assert!(reader.take_warnings()[0].contains("compaction has removed rows"));
+
+    let producer = topic.begin_transaction("rows");
+    topic.send_with(&producer, [(0, "before a marker")]);
+    producer.commit_transaction(PATIENCE).unwrap();
+    topic.send([(0, "after it")]);
+    read(&mut *reader, 0, 2).await;
+    assert_eq!(reader.take_warnings(), [""; 0]);
 }
 
 /// Returns the topics of the users, the payments and the results.

@@ -54,8 +54,7 @@ async fn a_stream_begins_at_the_end_at_a_time_or_where_a_group_is() {
     }
 
     topic.broker().expire_offsets("billing");
-    let fault =
-        topic.input_with("start", "group:billing").first_positions("test").await.unwrap_err();
+    let fault = topic.input_with("start", "group:billing").first_positions().await.unwrap_err();
     assert!(fault.is_permanent() && fault.to_string().contains("has no offsets"), "{fault}");
 }
 
@@ -91,8 +90,14 @@ async fn a_topic_that_was_created_anew_is_told_from_one_that_has_grown_or_expire
     old.broker().expire("events", 0, 5);
     assert!(old.input().identify(identity.as_deref()).await.is_ok());
 
-    let new = Topic::on_test_broker(1);
-    new.send_rows(later, &[rows, rows].concat());
-    let refusal = new.input().identify(identity.as_deref()).await.unwrap_err();
-    assert!(refusal.to_string().contains("created anew"), "{refusal}");
+    // In another cluster, a topic is a copy unless its offsets are lower.
+    let identity = identity.unwrap();
+    let elsewhere = identity.replace("test-broker", "other");
+    for (time, is_copy) in [(NEW_YEAR, true), (later, false)] {
+        let new = Topic::on_test_broker(1);
+        new.send_rows(time, &[rows, rows].concat());
+        let refusal = new.input().identify(Some(&identity)).await.unwrap_err();
+        assert!(refusal.to_string().contains("created anew"), "{refusal}");
+        assert_eq!(new.input().identify(Some(&elsewhere)).await.is_ok(), is_copy);
+    }
 }

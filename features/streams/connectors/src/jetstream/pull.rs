@@ -26,6 +26,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How often the bounds of the stream are checked while its sequence numbers have no gaps.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+const DELETED: &str = "messages were deleted from the middle of the JetStream stream before they were read, so the results lack them: if nobody has deleted them on purpose, raise its `max_msgs_per_subject`";
+
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) records: VecDeque<Record>,
@@ -117,6 +119,9 @@ impl Puller {
                     self.pass_other_subjects(&stream, known_end).await?;
                 }
             }
+            if self.lacks_deleted(&batch) {
+                self.warnings.push(DELETED.into());
+            }
             self.next = after.or(self.next);
             self.needed = self.needed.max(after);
             let warnings = mem::take(&mut self.warnings);
@@ -142,6 +147,14 @@ impl Puller {
     fn first_missing(&self, batch: &Batch) -> Option<u64> {
         let first = self.needed.or_else(|| batch.records.front().map(|it| it.offset))?;
         Some(batch.records.iter().fold(first, |next, it| next + u64::from(it.offset == next)))
+    }
+
+    /// Whether a batch has a gap after the backlog. With a subject, the messages of the others leave such gaps.
+    fn lacks_deleted(&self, batch: &Batch) -> bool {
+        let first = self.needed.max(self.backlog_end).unwrap_or(0);
+        let sequences = batch.records.iter().map(|it| it.offset).filter(|it| *it >= first);
+        self.settings.get("subject").is_none()
+            && sequences.zip(first..).any(|(found, expected)| found != expected)
     }
 
     /// Fails if a sequence number lies outside of the stream, unless that loss is acceptable.

@@ -41,6 +41,8 @@ pub(super) struct Causes {
     pub(super) latest: Mutex<Option<String>>,
     /// The offset of the end that a queue has just reported.
     pub(super) end: Mutex<Option<u64>>,
+    /// The id of the topic, if the client is from [`Topic::with_id`] and the broker has one.
+    pub(super) topic_id: Mutex<Option<String>>,
     /// The index and the error of each item that was not delivered.
     pub(super) undelivered: Mutex<Vec<(usize, KafkaError)>>,
     tokens: Option<KafkaTokens>,
@@ -87,6 +89,13 @@ impl Topic {
     pub(super) fn without_group(&self) -> Self {
         let mut topic = self.clone();
         topic.options.remove("group.id");
+        topic
+    }
+
+    /// Returns the topic as a client sees it that notes its id. `rdkafka` passes that on only in its log.
+    pub(super) fn with_id(&self) -> Self {
+        let mut topic = self.clone();
+        topic.options.insert("debug".into(), "metadata".into());
         topic
     }
 
@@ -139,6 +148,9 @@ impl Topic {
             // Without a token, the first request would only time out.
             tokens.current()?;
             config.set("sasl.mechanism", "OAUTHBEARER");
+        }
+        if self.option("debug").is_some() {
+            config.set_log_level(RDKafkaLogLevel::Debug);
         }
         config.extend(settings.iter().map(|&(name, value)| (name.into(), value.into())));
         config.extend(self.options.clone());
@@ -230,6 +242,9 @@ impl ClientContext for Causes {
             }
             // The records of a failed transaction only say that they were purged.
             "TXNERR" => *self.latest.lock() = Some(without_timing(text)),
+            "METADATA" if text.contains(" changed id from ") => {
+                *self.topic_id.lock() = text.rsplit(' ').next().map(String::from);
+            }
             _ => {}
         }
         DefaultClientContext.log(level, facility, message);

@@ -12,9 +12,12 @@ use rdkafka::{Message, Offset};
 
 use super::client::{Causes, KafkaConsumer};
 use super::ends::End;
-use super::record;
+use super::{now, record};
 use crate::broker::Place;
 use crate::{FETCH_BYTES, Position, Record, check_size};
+
+/// Compaction spares the newest segment of a log, so a gap before a younger record is left by a transaction.
+const COMPACTED_AGE_MIN_MS: i64 = 60_000;
 
 /// What the value of a [`Record`] has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +40,8 @@ pub(super) struct Lane {
     /// Whether it has been read to its end since the consumer was created.
     pub(super) has_caught_up: bool,
     pub(super) hunger: Option<Hunger>,
+    /// Whether compaction may have removed rows of a table before they were read.
+    pub(super) has_missed_rows: bool,
 }
 
 /// What a queue has given last.
@@ -70,6 +75,7 @@ impl Lane {
             confirmed: None,
             has_caught_up: false,
             hunger: None,
+            has_missed_rows: false,
         }
     }
 
@@ -96,6 +102,7 @@ impl Lane {
                 Err(error) => self.latest = Latest::Error(error, Instant::now()),
                 Ok(message) => {
                     let offset = message.offset() as u64;
+                    self.has_missed_rows |= self.follows_missed_rows(&message);
                     (self.latest, self.next, count) = (Latest::Record, Some(offset + 1), count + 1);
                     if let Some(place) = self.append(&message, &mut buffer) {
                         taken.push((offset, self.time_of(&message), place));
@@ -154,6 +161,14 @@ impl Lane {
             buffer.truncate(start);
         }
         Some(checked.map(|()| start..buffer.len()))
+    }
+
+    /// The rows of the backlog all have one time, so only the last of each key matters there.
+    fn follows_missed_rows(&self, message: &BorrowedMessage<'_>) -> bool {
+        let is_old = |time| time < now() - COMPACTED_AGE_MIN_MS;
+        self.content == Content::Table
+            && Some(message.offset() as u64) > self.next.max(self.backlog_end)
+            && message.timestamp().to_millis().is_none_or(is_old)
     }
 
     fn time_of(&self, message: &BorrowedMessage<'_>) -> Option<i64> {

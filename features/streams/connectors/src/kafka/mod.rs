@@ -19,3 +19,8 @@ pub use self::record::KafkaRecord;
 pub use self::sink::KafkaOutput;
 pub use self::source::KafkaInput;
 pub use self::tokens::KafkaTokens;
+
+/// Returns the time in Unix milliseconds.
+fn now() -> i64 {
+    std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
+}

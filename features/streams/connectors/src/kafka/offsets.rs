@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::iter;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use mobula_actors::Fault;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::{Offset, TopicPartitionList};
+use serde::{Deserialize, Serialize};
 
 use super::client::{CAUSE_WAIT, CONNECT_TIMEOUT, KafkaConsumer, Topic, serve};
-use super::remedies;
+use super::{now, remedies};
 use crate::broker::{CREATED_ANEW, Place, Start};
 use crate::{Position, replaced};
 
@@ -29,6 +30,11 @@ pub(super) struct Inquiry {
     pub(super) partitions: Vec<u32>,
 }
 
+/// What tells a topic from a later one: a time, its offsets, and the ids of the cluster and the topic. Journals
+/// store it as JSON.
+#[derive(Serialize, Deserialize)]
+struct Identity(i64, Offsets, #[serde(default)] Option<(String, String)>);
+
 impl Inquiry {
     pub(super) fn open(topic: &Topic, settings: &[(&str, &str)]) -> Result<Self, Fault> {
         let consumer = topic.without_group().consumer(settings)?;
@@ -46,6 +52,21 @@ impl Inquiry {
         let mut offsets = self.list(Offset::End)?;
         offsets.extend(self.list(Offset::Offset(time))?);
         Ok(offsets)
+    }
+
+    /// Returns the ids of the cluster and the topic. Brokers before Kafka 2.8 have none for a topic.
+    fn ids(&self) -> Option<(String, String)> {
+        serve(&self.consumer);
+        let topic = self.consumer.context().topic_id.lock().take()?;
+        Some((self.consumer.client().fetch_cluster_id(CAUSE_WAIT)?, topic))
+    }
+
+    /// Retention and compaction only move the offsets of a time up, so if they have all moved down, this is
+    /// another topic. A broker that cannot search by time is read all the same.
+    fn has_moved_down(&self, time: i64, mut former: Offsets) -> bool {
+        former.retain(|_, offset| *offset > 0);
+        let is_lower = |now: Offsets| former.iter().all(|(number, it)| now.get(number) < Some(it));
+        !former.is_empty() && self.at(time).is_ok_and(is_lower)
     }
 
     fn committed(&self) -> Result<Offsets, Fault> {
@@ -101,24 +122,23 @@ pub(super) fn complete_from(topic: &Topic, time: i64) -> Result<i64, Fault> {
     Ok(earliest)
 }
 
-/// Implements [`Input::identify`](crate::Input::identify) with the present time and its offsets, because the
-/// client has no id of a topic. Retention and compaction only move the offsets of a time up, so if they have all
-/// moved down, this is another topic.
+/// Implements [`Input::identify`](crate::Input::identify). A copy of the topic in another cluster has another id
+/// but may have the same offsets, so those decide there.
 pub(super) fn identify(topic: &Topic, earlier: Option<String>) -> Result<Option<String>, Fault> {
-    let inquiry = Inquiry::open(topic, &[COMMITTED])?;
-    let landmark =
-        earlier.as_deref().and_then(|it| serde_json::from_str::<(i64, Offsets)>(it).ok());
-    // A broker that cannot search by time is read all the same.
-    if let Some((time, mut former)) = landmark
-        && let Ok(present) = inquiry.at(time)
-    {
-        former.retain(|_, offset| *offset > 0);
-        if !former.is_empty() && former.iter().all(|(number, it)| present.get(number) < Some(it)) {
-            return Err(replaced(CREATED_ANEW));
-        }
+    let inquiry = Inquiry::open(&topic.with_id(), &[COMMITTED])?;
+    let ids = inquiry.ids();
+    let former = earlier.as_deref().and_then(|it| serde_json::from_str(it).ok());
+    let is_another = match (former, &ids) {
+        (Some(Identity(.., Some(former))), Some(ids)) if former.0 == ids.0 => former.1 != ids.1,
+        (Some(Identity(time, offsets, _)), _) => inquiry.has_moved_down(time, offsets),
+        (None, _) => false,
+    };
+    if is_another {
+        return Err(replaced(CREATED_ANEW));
     }
     let now = now();
-    Ok(inquiry.at(now).ok().and_then(|it| serde_json::to_string(&(now, it)).ok()).or(earlier))
+    let identity = inquiry.at(now).ok().map(|offsets| Identity(now, offsets, ids));
+    Ok(identity.and_then(|it| serde_json::to_string(&it).ok()).or(earlier))
 }
 
 /// Returns how many offsets follow each position, also behind an open transaction.
@@ -185,10 +205,6 @@ fn positions_of_group(topic: &Topic, group: &str) -> Result<Vec<(u32, Position)>
     }
     let position = |(partition, next)| (partition, Place::at(next).to_string());
     Ok(offsets.into_iter().map(position).collect())
-}
-
-fn now() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
 }
 
 fn offsets_in(answers: &TopicPartitionList) -> KafkaResult<Offsets> {

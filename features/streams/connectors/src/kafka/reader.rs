@@ -74,6 +74,12 @@ impl KafkaReader {
         let has_grown = self.ends.has_grown();
         let limit = if is_ready && !has_grown { limit } else { 0 };
         let records = lane.take(queue, &self.session.consumer, limit);
+        if mem::take(&mut lane.has_missed_rows) {
+            self.warnings.push(format!(
+                "the table {} lacks offsets that the stream had yet to read, so unless transactions have left that gap, compaction has removed rows and events have seen outdated ones: raise the topic's `min.compaction.lag.ms`, and rewind the stream if rows were deleted meanwhile",
+                self.input.topic.connector()
+            ));
+        }
         end.into_iter().for_each(|end| lane.compare(end));
         let is_fresh = lane.confirmed.is_some_and(|end| end.asked_at.elapsed() < ANSWER_LIFETIME);
         let fetched = Fetched {

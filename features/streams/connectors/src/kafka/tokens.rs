@@ -1,7 +1,7 @@
 //! The tokens for SASL's mechanism OAUTHBEARER.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use std::{fmt, thread};
 
 use mobula_actors::Fault;
@@ -10,6 +10,7 @@ use rdkafka::client::OAuthToken;
 use tokio::runtime;
 use tokio::time::timeout;
 
+use super::now;
 use crate::Outcome;
 
 /// How long the function may take for one token.
@@ -91,8 +92,4 @@ impl fmt::Debug for KafkaTokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KafkaTokens").finish_non_exhaustive()
     }
-}
-
-fn now() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |it| it.as_millis() as i64)
 }
