@@ -79,6 +79,9 @@ pub(crate) struct History {
     /// The lateness and the `keep` of each kind that has handlers.
     #[serde(default)]
     pub(crate) retentions: BTreeMap<String, [Millis; 2]>,
+    /// The top-level fields in the state of each kind that has handlers.
+    #[serde(default)]
+    pub(crate) fields: BTreeMap<String, Vec<String>>,
     /// The kinds of the declared stages.
     #[serde(default)]
     pub(crate) declared: BTreeMap<String, Computed>,

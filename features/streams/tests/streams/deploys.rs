@@ -64,6 +64,31 @@ async fn the_state_survives_a_new_field_and_a_deploy_that_cannot_read_it() {
     assert_eq!(out.rows::<i64>(), [1, 3]);
 }
 
+/// UF-2.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_that_drops_a_nested_field_has_a_warning() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Old {
+        city: String,
+    }
+    #[derive(Default, Serialize, Deserialize)]
+    struct New {
+        #[serde(default)]
+        zip: u32,
+        city: String,
+    }
+
+    let (topic, folder) = (Topic::of([0; 0]), tempdir().unwrap());
+    let old = || sales(&topic).by::<Later<[Old; 1]>>(|it| it.1.clone());
+    let new = sales(&topic).by::<Later<[New; 1]>>(|it| it.1.clone());
+    for (time, stream) in (1..).zip([old(), new, old(), old()]) {
+        topic.push(0, [(time, "a", 1)]);
+        let warnings = finish(folder.path(), stream).await.warnings.concat();
+        assert_eq!(warnings.contains("nested field"), time == 3, "{warnings}");
+        assert_eq!(warnings.contains("`zip`"), time == 3, "{warnings}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn neither_a_stage_nor_a_source_is_replaced_silently() {
     let (topic, out, folder) =
@@ -139,6 +164,7 @@ async fn a_journal_of_the_first_format_continues() {
     let results: Vec<Payment> = out.rows();
     assert!(results.len() > 250 && expected.results.ends_with(&results));
     assert_eq!((status.records, status.late, status.bad), (400, expected.late, expected.bad));
+    assert!(!status.warnings.concat().contains("field"), "{:?}", status.warnings);
 }
 
 async fn write_fixture(file: &Path, records: &[String]) {

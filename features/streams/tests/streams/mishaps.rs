@@ -140,7 +140,9 @@ async fn a_window_that_a_deploy_adds_sends_only_what_it_has_seen_whole_also_afte
         records += times.clone().count() as u64;
         topic.push(0, of_a(times.map(|time| (time, 1))));
         let build = if is_new { shops::<Shop> } else { shops::<OldShop> };
-        advance(folder.path(), build(&topic, &out), records).await;
+        let warnings = advance(folder.path(), build(&topic, &out), records).await.warnings.concat();
+        assert_eq!(warnings.contains("has added the field `sales`"), is_new, "{warnings}");
+        assert!(!warnings.contains("`views`") && !warnings.contains("nested"), "{warnings}");
     }
     let sent: Vec<_> = out.rows::<Sent>().iter().map(|it| (it.0, it.1, it.3)).collect();
     assert_eq!(

@@ -41,6 +41,27 @@ impl Store {
         Ok(())
     }
 
+    /// Notes the fields of each state, and warns of those that a deploy has added. A window can tell that it is
+    /// partial only if it is created while the state of its key is read (PN-5).
+    pub(super) fn meet_fields(&mut self, stream: &str, graph: &Graph) {
+        let history = &mut self.history;
+        for stage in graph.stages.iter().filter(|stage| stage.declaration().is_none()) {
+            let (kind, fields) = (stage.kind().to_owned(), stage.fields());
+            let has_state = history.checkpoint.tick.number > 0 && history.kinds.contains(&kind);
+            let former = history.fields.insert(kind.clone(), fields.clone());
+            let Some(former) = former.filter(|_| has_state) else { continue };
+            let renamed = stage.declared_fields().map(|it| it.renamed).unwrap_or_default();
+            let is_new =
+                |name: &&String| !former.contains(name) && !renamed.values().any(|it| it == *name);
+            for field in fields.iter().filter(is_new) {
+                let warning = format!(
+                    "a deploy has added the field `{field}` to {kind}, so its totals and its first windows may lack the earlier events: if that matters, rewind the stream with `--quiet`"
+                );
+                self.warnings.add(stream, warning);
+            }
+        }
+    }
+
     /// Notes the stages of a definition. One that a deploy has added begins at the checkpoint, and the results
     /// that could no longer be revised correctly become final (DQ-4).
     pub(super) fn meet_stages(&mut self, graph: &Graph) {

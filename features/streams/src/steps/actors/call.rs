@@ -15,7 +15,7 @@ use crate::batch::{Event, Place, Stamp};
 use crate::error::{Halt, catch_panic};
 use crate::steps::scope::SKIPPED;
 use crate::steps::table::{Hiding, Occasion, State, Touched};
-use crate::steps::{Doubt, Scope};
+use crate::steps::{Doubt, Remark, Scope};
 use crate::time::Millis;
 use crate::windows::{Findings, Setting};
 
@@ -41,7 +41,8 @@ impl<A: StreamActor> KeyedActors<A> {
         scope: &mut Scope,
         handler: impl FnOnce(&mut A, &mut StreamContext<A>) -> Result<(), Fault>,
     ) -> Result<(), Halt> {
-        let (Self { table, ctx, tick, name, log, .. }, stamp) = (&mut *self, call.stamp);
+        let (Self { table, ctx, tick, name, log, has_dropped_field, .. }, stamp) =
+            (&mut *self, call.stamp);
         let is_checked = scope.repairs.checks(A::KIND, &ctx.key, tick.number);
         let hiding = match call.occasion {
             Occasion::Event { now, time } if time < now => table.hiding(&ctx.key, now, time),
@@ -64,6 +65,11 @@ impl<A: StreamActor> KeyedActors<A> {
         };
         if let Some(unknown) = &mut live.unknown {
             unknown.missed_until = Some(stamp.time - Millis::from(call.is_timer()));
+            if let Some(field) = unknown.dropped.take()
+                && !std::mem::replace(has_dropped_field, true)
+            {
+                (scope.tell)(dropped_field(A::KIND, &field));
+            }
         }
         scope.watch.enter(stamp);
         ctx.begin(stamp.own_time(), call.is_timer());
@@ -218,6 +224,13 @@ impl Call<'_> {
             ..Setting::current()
         }
     }
+}
+
+#[cold]
+fn dropped_field(kind: &str, field: &str) -> Remark {
+    Remark::Warns(format!(
+        "{kind} has stored states with the nested field `{field}`, which this code does not write, so each key loses it at its next call unless an alias reads it: if this is a rollback, rewind the stream once the newer code is back"
+    ))
 }
 
 #[cold]

@@ -46,6 +46,8 @@ pub(super) struct KeyedActors<A: StreamActor> {
     table: StateTable<Live<A>>,
     log: CallLog,
     ctx: StreamContext<A>,
+    /// Whether the stream has been warned of a field that states lose (UF-2).
+    has_dropped_field: bool,
     /// The other fields belong to the current round.
     tick: Tick,
     outputs: Events<A::Out>,
@@ -65,6 +67,7 @@ impl<A: StreamActor> KeyedActors<A> {
             table: StateTable::new(A::KEEP, lateness),
             log: CallLog::default(),
             ctx: StreamContext::new(String::new()),
+            has_dropped_field: false,
             tick: Tick::default(),
             outputs: Events::new(),
             timer_outputs_left: 0,

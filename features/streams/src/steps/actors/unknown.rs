@@ -2,12 +2,14 @@
 //!
 //! - **UF-1** A window among them is told up to when it has missed events, so that it sends no part as a whole
 //!   when its code is deployed again.
+//! - **UF-2** A nested field is not kept, because a handler may have moved or replaced the value to which it
+//!   belongs. The stream warns of it.
 
 use std::collections::BTreeMap;
 
 use rmpv::Value;
 use serde::de::value::Error;
-use serde::de::{Error as _, IgnoredAny, Visitor};
+use serde::de::{Error as _, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 
 use super::state::stored;
@@ -20,26 +22,29 @@ pub(super) struct UnknownFields {
     fields: Fields,
     /// The time of the latest call that they have missed.
     pub(super) missed_until: Option<Millis>,
+    /// The name of a field that is not among them, until it has been reported (UF-2).
+    pub(super) dropped: Option<String>,
 }
 
 impl UnknownFields {
     /// Returns the top-level fields in the stored form of an actor that its struct neither reads nor writes.
     pub(super) fn of<A: StreamActor>(bytes: &[u8], actor: &A) -> Option<Box<Self>> {
-        let read = field_names::<A>()?;
-        let names: BTreeMap<&str, IgnoredAny> = rmp_serde::from_slice(bytes).ok()?;
-        if names.keys().all(|name| read.contains(name)) {
-            return None;
+        let written = stored(actor).ok().filter(|written| written != bytes)?;
+        let (mut former, written, mut fields) = (value_of(bytes)?, value_of(&written)?, Vec::new());
+        if let (Value::Map(former), Value::Map(written), Some(read)) =
+            (&mut former, &written, field_names::<A>())
+        {
+            fields.extend(former.extract_if(.., |(name, _)| !has(written, name)));
+            fields.retain(|(name, _)| name.as_str().is_some_and(|name| !read.contains(&name)));
         }
-        let (mut fields, written) = (fields_of(bytes)?, fields_of(&stored(actor).ok()?)?);
-        fields.retain(|(name, _)| {
-            !has(&written, name) && name.as_str().is_some_and(|name| !read.contains(&name))
-        });
-        (!fields.is_empty()).then(|| Box::new(Self { fields, missed_until: None }))
+        let dropped = dropped_name(&former, &written).map(String::from);
+        (!fields.is_empty() || dropped.is_some())
+            .then(|| Box::new(Self { fields, missed_until: None, dropped }))
     }
 
     /// Adds them to the encoded actor.
     pub(super) fn add_to(&self, bytes: &mut Vec<u8>) -> Result<(), String> {
-        let Some(mut all) = fields_of(bytes) else { return Ok(()) };
+        let Some(Value::Map(mut all)) = value_of(bytes) else { return Ok(()) };
         for (name, mut value) in self.fields.iter().cloned() {
             if !has(&all, &name) {
                 self.missed_until.inspect(|time| mark_windows(&mut value, *time));
@@ -51,8 +56,33 @@ impl UnknownFields {
     }
 }
 
-fn fields_of(mut bytes: &[u8]) -> Option<Fields> {
-    rmpv::decode::read_value(&mut bytes).ok()?.try_into().ok()
+fn value_of(mut bytes: &[u8]) -> Option<Value> {
+    rmpv::decode::read_value(&mut bytes).ok()
+}
+
+/// Returns the first name that a value has had more often than it is written. Places cannot be compared, since a
+/// set or a map may be written in another order.
+fn dropped_name<'a>(former: &'a Value, written: &'a Value) -> Option<&'a str> {
+    let mut losses = BTreeMap::<_, isize>::new();
+    for_each_name(former, &mut |name| *losses.entry(name).or_default() += 1);
+    for_each_name(written, &mut |name| *losses.entry(name).or_default() -= 1);
+    let mut first = None;
+    for_each_name(former, &mut |name| first = first.or_else(|| (losses[name] > 0).then_some(name)));
+    first
+}
+
+/// Visits the names of all fields that have a value, each before those within it.
+fn for_each_name<'a>(value: &'a Value, visit: &mut dyn FnMut(&'a str)) {
+    match value {
+        Value::Map(fields) => {
+            for (name, value) in fields.iter().filter(|(_, value)| !value.is_nil()) {
+                name.as_str().into_iter().for_each(&mut *visit);
+                for_each_name(value, visit);
+            }
+        }
+        Value::Array(items) => items.iter().for_each(|item| for_each_name(item, visit)),
+        _ => {}
+    }
 }
 
 fn has(fields: &Fields, name: &Value) -> bool {
