@@ -45,11 +45,11 @@ pub(super) fn identity(json: &str) -> String {
     let json = if json == "-0.0" { "0" } else { json };
     fields::key(json).unwrap_or_else(|_| match serde_json::from_str(json) {
         Ok(Value::Null) => "(null)".to_owned(),
-        Ok(mut value) => {
+        Ok(mut value) if !may_be_rounded(&value) => {
             normalize(&mut value);
             value.to_string()
         }
-        Err(_) => json.to_owned(),
+        _ => json.to_owned(),
     })
 }
 
@@ -215,6 +215,18 @@ fn finite(number: f64) -> Option<String> {
     number.is_finite().then(|| Value::from(number).to_string())
 }
 
+/// Whether it has a float that may stand for a whole number beyond 64 bits, within a list or an object.
+fn may_be_rounded(value: &Value) -> bool {
+    let is_long =
+        |it: &Value| it.is_f64() && it.as_f64().is_some_and(|it| it.abs().to_i64().is_none());
+    let has_one = |it: &Value| is_long(it) || may_be_rounded(it);
+    match value {
+        Value::Array(items) => items.iter().any(has_one),
+        Value::Object(fields) => fields.values().any(has_one),
+        _ => false,
+    }
+}
+
 /// Sorts the fields of objects, and writes floats without a fraction as whole numbers.
 fn normalize(value: &mut Value) {
     match value {
@@ -274,6 +286,7 @@ mod tests {
         ] {
             assert_eq!(identity(first), identity(second));
         }
+        assert_ne!(identity("[100000000000000000001]"), identity("[100000000000000000002]"));
         assert_ne!(identity("null"), identity(r#""null""#));
     }
 }
