@@ -8,6 +8,7 @@ from typing import Any
 from msgspec import NODEFAULT
 from msgspec import inspect as kinds
 
+from .._runtime.notes import note
 from .events import encode_event
 from .models import fields_in_records, is_model
 
@@ -85,8 +86,10 @@ class Description:
     def _field(self, field: kinds.Field, record: kinds.Type, name: str) -> dict[str, Any]:
         if isinstance(record, kinds.TypedDictType) and not field.required:
             raise TypeError(f"a table has `{name}` in every row: make it required and `Optional`")
-        shape = self._shape(field.type, name)
-        return {"name": field.name, "shape": shape, "default": _default_of(field, name)}
+        shape, default = self._shape(field.type, name), _default_of(field, name)
+        if default not in (None, "null"):
+            _note_hidden_null(shape, name)
+        return {"name": field.name, "shape": shape, "default": default}
 
     def _model_field(self, alias: str, field: Any, record: str) -> dict[str, Any]:
         """The model adds its defaults itself, since it does not validate them."""
@@ -94,6 +97,8 @@ class Description:
         if factory is not None and not getattr(field, "default_factory_takes_validated_data", False):
             _constant(factory, name)
         shape = self._shape(kinds.type_info(field.annotation), name)
+        if not field.is_required() and (factory is not None or field.default is not None):
+            _note_hidden_null(shape, name)
         return {"name": alias, "shape": shape, "default": None if field.is_required() else "null"}
 
 
@@ -102,6 +107,15 @@ def _default_of(field: kinds.Field, name: str) -> str | None:
     if field.default_factory is NODEFAULT:
         return None if field.default is NODEFAULT else encode_event(field.default)
     return encode_event(_constant(field.default_factory, name))
+
+
+def _note_hidden_null(shape: Any, name: str) -> None:
+    """Warns of a field with a default whose type promises that it can also be `None`."""
+    if isinstance(shape, dict) and "optional" in shape:
+        note(
+            f"`{name}` gets its default for a null too, because tables cannot tell that from a missing "
+            "field: to keep nulls, make its default `None`, and otherwise remove `Optional`"
+        )
 
 
 def _constant(factory: Any, name: str) -> Any:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import csv
 import enum
+import io
 import json
+from contextlib import redirect_stderr
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
@@ -165,6 +167,23 @@ class Declared(WithNode):
         expected = [["1.10", 1_740_830_400_000, repr(Order(**values, **it))] for it in ({}, {"tries": 1})]
         self.assertEqual(self.results(orders.by("number", Show)), expected)
         self.assertRegex(str(self.status.latest_bad), "Expected `int`.*tries.*greater than 0")
+
+    def test_a_default_that_hides_the_nulls_of_an_optional_field_has_a_warning(self):
+        class Limits(pydantic.BaseModel):
+            daily: Optional[int] = 100
+            weekly: Optional[int] = None
+
+        @dataclass
+        class Account:
+            tries: Optional[int] = 3
+            fee: int = 1
+            note: Optional[str] = None
+
+        with redirect_stderr(io.StringIO()) as printed:
+            self.lines(LINE).typed(Limits)
+            self.lines(LINE).typed(Account)
+        names = [line.split("`")[1] for line in printed.getvalue().splitlines()]
+        self.assertEqual(names, ["Limits.daily", "Account.tries"])
 
     def test_mistakes_are_named(self):
         source = self.lines(LINE)
