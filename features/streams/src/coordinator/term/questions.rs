@@ -1,5 +1,6 @@
 //! What a term does with reads and with the requests of operators.
 
+use mobula_actors::Fault;
 use mobula_connectors::Position;
 
 use super::Term;
@@ -68,13 +69,13 @@ impl Term {
                     Ok((starts, time)) => {
                         self.order = Some(Order::Rewind { starts, time, output, reply })
                     }
-                    Err(why) => reply.send(refused(why)),
+                    Err(error) => reply.send(Err(error)),
                 }
             }
             Question::Reset { source, time, reply } => {
                 match positions_of(&self.shared.graph, &source, time).await {
                     Ok(positions) => self.order = Some(Order::Reset { source, positions, reply }),
-                    Err(why) => reply.send(refused(why)),
+                    Err(error) => reply.send(Err(error)),
                 }
             }
         }
@@ -178,15 +179,15 @@ async fn positions_of(
     graph: &Graph,
     source: &str,
     time: Option<Millis>,
-) -> Result<Vec<(u32, Position)>, String> {
+) -> Result<Vec<(u32, Position)>, StreamError> {
     let Some(spec) = graph.source(source) else {
-        return Err(format!(
+        return Err(StreamError::Invalid(format!(
             "the stream has no source {source:?}, but only {:?}",
             graph.source_names()
-        ));
+        )));
     };
     match time {
-        Some(time) => spec.input.positions_at(time).await.map_err(|it| format!("{source}: {it}")),
+        Some(time) => spec.input.positions_at(time).await.map_err(refusal_of(source)),
         None => Ok(Vec::new()),
     }
 }
@@ -198,14 +199,18 @@ fn missed_until(graph: &Graph, time: Millis) -> Option<Millis> {
 
 /// Returns the positions from which a rewound stream reads, and the time from which it then gets all records.
 /// History before `then` is read whole.
-async fn starts_at(graph: &Graph, time: Millis) -> Result<(Starts, Millis), String> {
+async fn starts_at(graph: &Graph, time: Millis) -> Result<(Starts, Millis), StreamError> {
     let (mut starts, mut complete_from) = (Starts::new(), time);
     for source in graph.sources.iter().filter(|source| source.timing.span.end == Millis::MAX) {
         let name = source.input.name();
-        let named = |fault| format!("{name}: {fault}");
-        let positions = source.input.positions_at(time).await.map_err(named)?;
-        complete_from = complete_from.max(source.input.complete_from(time).await.map_err(named)?);
+        let positions = source.input.positions_at(time).await.map_err(refusal_of(&name))?;
+        let own = source.input.complete_from(time).await.map_err(refusal_of(&name))?;
+        complete_from = complete_from.max(own);
         starts.insert(name, positions);
     }
     Ok((starts, complete_from))
+}
+
+fn refusal_of(source: &str) -> impl Fn(Fault) -> StreamError {
+    move |fault| StreamError::Invalid(format!("{source}: {fault}"))
 }
