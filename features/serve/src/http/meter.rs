@@ -1,6 +1,6 @@
 //! Counts the responses of one route by their status, and logs its failures.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
@@ -17,6 +17,7 @@ pub(crate) struct RouteMeter {
     route: String,
     counters: RwLock<Vec<(StatusCode, Counter)>>,
     logged: Mutex<Option<Instant>>,
+    idempotency_warning: Once,
 }
 
 /// The extension of a streamed response. It is counted at its end, since it can still fail.
@@ -26,7 +27,8 @@ pub(crate) struct CountedLater;
 impl RouteMeter {
     pub(crate) fn new(service: &str, route: &str) -> Arc<Self> {
         let (service, route) = (service.to_owned(), route.to_owned());
-        Arc::new(Self { service, route, counters: RwLock::default(), logged: Mutex::default() })
+        let (counters, logged) = Default::default();
+        Arc::new(Self { service, route, counters, logged, idempotency_warning: Once::new() })
     }
 
     pub(crate) fn counted(&self, result: Result<Response, HttpError>) -> Response {
@@ -63,6 +65,18 @@ impl RouteMeter {
             let (Self { service, route, .. }, status) = (self, status.as_u16());
             tracing::warn!(target: "mobula::serve", service, route, status, %error, "a request failed");
         }
+    }
+
+    /// Says once that a client relies on an `Idempotency-Key` in vain.
+    pub(crate) fn warn_of_idempotency_key(&self) {
+        let Self { service, route, .. } = self;
+        self.idempotency_warning.call_once(|| {
+            tracing::warn!(
+                target: "mobula::serve", service, route,
+                "a request has an Idempotency-Key, but a service stores no answers, so a repeat runs again: \
+                 use an entity, or declare the route idempotent if that does no harm"
+            );
+        });
     }
 
     fn may_log(&self) -> bool {

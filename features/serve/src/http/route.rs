@@ -40,6 +40,13 @@ impl<M: Send + 'static, S: Send + Sync + 'static> Route<M, S> {
         let route = Arc::new(self);
         let answer = move |request: Request| async move {
             let arrived = SystemTime::now();
+            // A route for any method passes the header on to a server.
+            if method.is_some()
+                && !route.defaults.is_idempotent
+                && request.headers().contains_key("idempotency-key")
+            {
+                route.meter.warn_of_idempotency_key();
+            }
             let result = match RequestOptions::from_headers(request.headers()) {
                 Ok(options) => handler(route.clone(), options.or(route.defaults), request).await,
                 Err(error) => Err(error),

@@ -13,7 +13,8 @@ use crate::limits::PARTS_MAX;
 /// The body of an upload. It is also an axum extractor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upload {
-    /// The fields of a multipart form in their order, or one part without a name for a raw body.
+    /// The fields of a multipart form in their order, or one part without a name for a raw body. In a
+    /// route of [`Http::upload`](crate::Http::upload), the parameters of the query follow.
     pub parts: Vec<Part>,
 }
 
@@ -41,21 +42,20 @@ impl Upload {
         self.parts.iter().find(|part| part.name.is_none() || part.file_name.is_some())
     }
 
-    /// Adds the wanted parameters of a query as further fields.
-    #[cfg(feature = "cli")]
-    pub(crate) fn add_query(
-        &mut self,
-        uri: &axum::http::Uri,
+    /// Reads the body, and adds the wanted parameters of the query as further fields.
+    pub(crate) async fn with_query(
+        request: Request,
         is_wanted: impl Fn(&str) -> bool,
-    ) -> Result<(), HttpError> {
-        let fields: Vec<(String, String)> = json::query(uri)?;
+    ) -> Result<Self, HttpError> {
+        let fields: Vec<(String, String)> = json::query(request.uri())?;
+        let mut upload = Self::from_request(request, &()).await?;
         let part = |(name, text): (_, String)| Part {
             name: Some(name),
             data: Payload(text.into()),
             ..Part::default()
         };
-        self.parts.extend(fields.into_iter().filter(|(name, _)| is_wanted(name)).map(part));
-        Ok(())
+        upload.parts.extend(fields.into_iter().filter(|(name, _)| is_wanted(name)).map(part));
+        Ok(upload)
     }
 }
 

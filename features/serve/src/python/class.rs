@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use axum::extract::{FromRequest, Request};
+use axum::extract::Request;
 use axum::response::Response;
 use futures::{StreamExt, TryFutureExt, stream};
 use mobula_actors::{Payload, Reply, StreamSender, protocol};
@@ -209,15 +209,10 @@ async fn answer(
     request: Request,
 ) -> Result<Response, HttpError> {
     let method = &route.state;
-    let uri = request.uri().query().map(|_| request.uri().clone());
-    let mut body = Upload::from_request(request, &()).await?;
-    if let Some(uri) = uri {
-        // Clients of JSON add parameters of their own, such as the version of an API.
-        let is_field = |name: &str| {
-            method.schema.as_ref().is_none_or(|it| it["properties"].get(name).is_some())
-        };
-        body.add_query(&uri, is_field)?;
-    }
+    // Clients of JSON add parameters of their own, such as the version of an API.
+    let is_field =
+        |name: &str| method.schema.as_ref().is_none_or(|it| it["properties"].get(name).is_some());
+    let body = Upload::with_query(request, is_field).await?;
     match method.kind {
         Kind::Stream => {
             events::respond(route.relay(), method.stream(route.balancer.clone(), options, body))

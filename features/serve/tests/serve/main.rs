@@ -13,4 +13,5 @@ mod routes;
 #[cfg(feature = "simulation")]
 mod simulated;
 mod take_over;
+mod warnings;
 mod worker;

@@ -3,6 +3,7 @@
 use mobula_serve::{Http, Listener};
 
 use crate::client::{FORM, FORM_BODY, ask, eventually, read, send, soon};
+use crate::warnings::Warnings;
 use crate::worker::{Msg, Scene};
 
 #[tokio::test]
@@ -13,6 +14,15 @@ async fn json_queries_and_uploads_reach_the_actor() {
     assert_eq!(ask(scene.at, "GET /remainder?dividend=9&divisor=7", "").await.body, "2");
     assert_eq!(ask(scene.at, "POST /size", &"x".repeat(3 << 20)).await.json(), 3 << 20);
     assert_eq!(ask(scene.at, FORM, FORM_BODY).await.body, "5");
+    assert_eq!(ask(scene.at, "POST /size?instead=a%20b", "x").await.body, "3");
+}
+
+#[tokio::test]
+async fn a_route_that_would_send_an_error_as_a_success_is_reported() {
+    let (warnings, scene) = (Warnings::watch(), Scene::new(|service| service).await);
+    assert_eq!(warnings.count("status 200"), 0);
+    let _ = Http::new().post("/divide", &scene.service, Msg::Divide);
+    assert_eq!(warnings.count("use `try_post`"), 1);
 }
 
 #[tokio::test]
@@ -30,6 +40,7 @@ async fn errors_are_json_and_name_the_field() {
         ("GET /nothing", "", 404),
         ("GET /divide", "", 405),
         ("GET /remainder?dividend=x", "", 422),
+        ("GET /divide-one?dividend=9&divisor=0", "", 422),
     ] {
         let response = ask(scene.at, head, body).await;
         assert_eq!(response.status, status, "{head} {body}");
@@ -128,12 +139,14 @@ async fn after_a_crash_only_the_request_that_had_not_run_is_retried() {
 
 #[tokio::test]
 async fn a_request_runs_once_whatever_its_headers_say() {
-    let mut scene = Scene::new(|service| service).await;
+    let (warnings, mut scene) = (Warnings::watch(), Scene::new(|service| service).await);
     let request = send(scene.at, "POST /hold\r\nidempotency-key: k", "1").await;
     drop(scene.held().await);
     let response = read(request).await;
     assert_eq!(response.status, 502);
     assert!(response.head.contains("x-should-retry: false"));
+    ask(scene.at, "POST /hold\r\nidempotency-key: k", "no number").await;
+    assert_eq!(warnings.count("Idempotency-Key"), 1);
 }
 
 /// BD-1.

@@ -89,7 +89,10 @@ impl Actor for Worker {
             }
             Msg::Remainder(division, reply) => reply.send(division.dividend % division.divisor),
             Msg::Words(text, sender) => say(&text, sender).await,
-            Msg::Size(upload, reply) => reply.send(Ok(upload.file().unwrap().data.0.len())),
+            Msg::Size(upload, reply) => {
+                let part = upload.part("instead").or_else(|| upload.file());
+                reply.send(Ok(part.unwrap().data.0.len()));
+            }
             Msg::Hold(number, reply) => self.test.send(Held { number, reply, replica }).await?,
             Msg::Block(number, reply) => {
                 let call = self.test.call(|reply| Held { number, reply, replica });
@@ -215,6 +218,7 @@ pub(crate) async fn listen(service: &Service<Msg>) -> Server {
         .get("/remainder", service, Msg::Remainder)
         .try_post("/divide", service, Msg::Divide)
         .events("/words", service, Msg::Words)
+        .try_get("/divide-one", service, |one, reply| Msg::Divide(vec![one], reply))
         .upload("/size", service, Msg::Size)
         .post("/hold", service, Msg::Hold)
         .post("/hold-twice", &service.idempotent(), Msg::Hold)

@@ -13,7 +13,7 @@ use super::Prefix;
 use super::request::{IDEMPOTENCY_KEY, KeyRequest};
 use crate::http::json;
 use crate::http::openapi::Operation;
-use crate::http::routes::respond;
+use crate::http::routes::{respond, warn_if_result};
 use crate::http::schema::schema_of;
 
 /// The routes of one type of entity or keyed actor. Their paths are added to the one with the key, and may
@@ -45,12 +45,15 @@ pub trait Target: 'static {
 
 impl<T: Target> MessageRoutes<T> {
     /// Adds `POST path` with JSON in and out. An empty body counts as `null`.
+    ///
+    /// Each answer has the status 200, so this logs a warning if `Out` is a `Result`.
     #[track_caller]
     pub fn post<In: DeserializeOwned + Send + 'static, Out: Wire>(
         self,
         path: &str,
         message: impl Fn(In, Reply<Out>) -> T::Msg + Send + Sync + 'static,
     ) -> Self {
+        warn_if_result::<Out>("post", &[&self.prefix.path, path].concat());
         self.add(MethodFilter::POST, path, message, Ok)
     }
 
@@ -73,6 +76,7 @@ impl<T: Target> MessageRoutes<T> {
         path: &str,
         message: impl Fn(In, Reply<Out>) -> T::Msg + Send + Sync + 'static,
     ) -> Self {
+        warn_if_result::<Out>("get", &[&self.prefix.path, path].concat());
         self.add(MethodFilter::GET, path, message, Ok)
     }
 
