@@ -12,6 +12,7 @@ from .._errors import MobulaError
 from .._runtime import features
 from .._runtime.driver import current, status_of
 from .._runtime.env import Env
+from .._runtime.notes import note
 from .._runtime.options import Within
 from .._runtime.session import Handle
 from .files import WRONG_INTERFACE, ClassFile
@@ -142,7 +143,18 @@ class Running:
         is_unknown = isinstance(version.code, ClassFile) and self._interface != "Model"
         if version.interface != self._interface and not is_unknown:
             raise ServiceError(f"{self.name} is {KINDS[self._interface]}, and each of its versions must be")
+        if self._token:
+            version = version._replace(interface="Class").as_internal(self._token)
+        given = self._given(version)
+        if dropped := [it for it in self._ask("Status").get("given", ()) if it not in given]:
+            remedy = "nothing is carried over, so pass again what it still needs"
+            note(f"the new version of {self.name} runs without {', '.join(dropped)}: {remedy}")
         self._ask(action, version)
+
+    def _given(self, version: Version) -> list[str]:
+        """Names what the user has passed to a version. The values may be secrets."""
+        variables = [f"the variable {it}" for it in (self._env.variables if self._env else ())]
+        return [*(f"the argument `{it}`" for it in version.arguments), *variables]
 
     def _is_gone(self) -> bool:
         try:
@@ -155,6 +167,8 @@ class Running:
         request = {"name": self.name, "action": action}
         if version:
             request.update(command=version.command, variables=version.variables)
+            if given := self._given(version):
+                request["given"] = given
         parcels = [version.pack(self._session)] if version else []
         try:
             return features.ask(self._session, "services", request, parcels, self._env)
@@ -202,8 +216,7 @@ class Deployment(Running):
         if self._has_arguments and args is None and kwargs is None:
             remedy = "pass those of the new version, or `args=()` for none"
             raise TypeError(f"{self.name} was started with arguments, which are not carried over: {remedy}")
-        version = Version.of(cls, args or (), kwargs)
-        return version.as_internal(self._token) if self._token else version
+        return Version.of(cls, args or (), kwargs)
 
     def __repr__(self) -> str:
         return f"Deployment({self.name} at {self.url})"

@@ -32,6 +32,8 @@ class Version(NamedTuple):
     command: Sequence[str] = ()
     #: Secrets for the environment of the replicas, which must not be part of the pickle.
     variables: Mapping[str, str] = {}
+    #: The names of the arguments that its constructor gets.
+    arguments: Sequence[str] = ()
 
     @classmethod
     def of(cls, target: Target, args: Sequence[Any], kwargs: Mapping[str, Any] | None) -> Version:
@@ -49,13 +51,16 @@ class Version(NamedTuple):
             remedy = "leave out `@mobula.actor`, and pass its arguments as `args=`"
             raise TypeError(f"a service needs a plain class or an ASGI application, not {target!r}: {remedy}")
         Signature.of(target, target.__name__).check(args, kwargs or {})
-        return cls(target.__name__, "Class", (target, args, kwargs or {}, _annotations(target)))
+        code = target, args, kwargs or {}, _annotations(target)
+        return cls(
+            target.__name__, "Class", code, arguments=[*_positional(target, len(args)), *(kwargs or ())]
+        )
 
     @classmethod
     def of_file(cls, file: ClassFile) -> Version:
         is_common = file.name in ("app", "application")
         name = os.path.basename(file.source).removesuffix(".py") if is_common else file.name
-        return cls(name, file.interface(), file)
+        return cls(name, file.interface(), file, arguments=[it for it, _ in file.arguments])
 
     @classmethod
     def of_command(cls, command: Command) -> Version:
@@ -63,18 +68,26 @@ class Version(NamedTuple):
         return cls("llm", "Model", None, words)
 
     def as_internal(self, token: str) -> Version:
-        if not isinstance(self.code, tuple) or isinstance(self.code, ClassFile):
-            raise TypeError("an internal service needs the class itself, and no file or application")
+        if self.interface != "Class":
+            raise TypeError("an internal service needs a class, and no application")
         return self._replace(code=Internal(self.code, TokenOfReplica()), variables={TOKEN_VARIABLE: token})
 
     def pack(self, session: Session) -> bytes:
         setup = session.setup
-        if isinstance(self.code, ClassFile):
+        if isinstance(file := self.code.code if isinstance(self.code, Internal) else self.code, ClassFile):
             # Variables are sent to a cluster that lies wholly on this machine, where the files are at hand.
             is_remote = setup.variables is None and not session.is_private
-            modules = pack_code(self.code.folder) if is_remote else b""
-            setup = setup._replace(path=[self.code.folder, *setup.path], code=modules or setup.code)
+            modules = pack_code(file.folder) if is_remote else b""
+            setup = setup._replace(path=[file.folder, *setup.path], code=modules or setup.code)
         return parcel.pack(self.code, self.name, setup)
+
+
+def _positional(kind: type, count: int) -> list[str]:
+    """The names of the first parameters of a constructor."""
+    try:
+        return list(inspect.signature(kind).parameters)[:count]
+    except (TypeError, ValueError):
+        return []
 
 
 def _annotations(kind: type) -> dict[str, dict[str, Any]]:

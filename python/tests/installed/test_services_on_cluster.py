@@ -105,6 +105,9 @@ class OnCluster(TestCase):
         )
         self.services("promote", "words")
         self.assertEqual(ask(words, "/where", {}).json[0], 4)
+        update = ["mobula", "services", "update", "words", "services.py:Words"]
+        self.assertIn("without the argument `version`:", self.cluster.run(*update, "--env=MODE=a")[1])
+        self.assertIn("without the variable MODE:", self.cluster.run(*update)[1])
         self.assertEqual(
             [it["name"] for it in json.loads(self.services("list", "--json"))], ["Front", "words"]
         )
@@ -113,6 +116,14 @@ class OnCluster(TestCase):
         self.assertIn("words", self.services("--address", address))
         self.assertEqual(self.services("stop", "words"), "stopped words\n")
         eventually(lambda: is_closed(words))
+
+    def test_an_internal_service_stays_internal_in_an_update_from_the_command_line(self):
+        self.python("mobula.serving.start(Words, name='inner', internal=True, detached=True)")
+        self.addCleanup(self.services, "stop", "inner")
+        self.services("update", "inner", "services.py:Words", "--arg=version=2")
+        self.assertEqual(
+            self.python("print(mobula.service('inner', internal=True).where().result()[0])"), "2\n"
+        )
 
     def test_an_application_and_a_model_are_detached_from_the_command_line(self):
         source = "from fastapi import FastAPI\nAPP = FastAPI()\nAPP.get('/')(lambda: 'shop')"

@@ -133,7 +133,7 @@ impl Local<'_> {
         }
         let python = PythonCode { pickle: node.put(sources).await?, environment, threads: None };
         let python = python.of_service(&self.host.name(self.target));
-        let code = Code { id: fastrand::u64(..), python, command: Vec::new() };
+        let code = Code { id: fastrand::u64(..), python, command: Vec::new(), given: Vec::new() };
         Ok((Some(code), serde_json::from_slice(&printed)?))
     }
 
@@ -144,7 +144,7 @@ impl Local<'_> {
                 .version_on(plan, None);
         };
         // A model server is started directly, so that it needs no Python.
-        let mut command = servers::model(words, &plan.settings).map_err(Fault::new)?.inherit_env();
+        let mut command = servers::model(words, &plan.settings)?.inherit_env();
         for (name, value) in &self.host.variables {
             command = command.env(name, value);
         }

@@ -37,7 +37,7 @@ pub fn serve(args: &ServeArgs) -> Result<(), Box<dyn Error>> {
 /// # Errors
 /// Fails if the server or the listener cannot start.
 pub fn llm(args: &LlmArgs) -> Result<(), Box<dyn Error>> {
-    ServerCommand::model(&args.command).check()?;
+    ServerCommand::model(&args.command).check().map_err(|fault| fault.to_string())?;
     run(&args.host, &Target::Command(args.command.clone()))
 }
 

@@ -77,10 +77,10 @@ struct Update {
     /// The new command of a model server.
     #[arg(value_name = "COMMAND", last = true, conflicts_with_all = ["target", "arguments"])]
     command: Vec<String>,
-    /// An argument of the class's __init__. Those of the old version are not carried over.
+    /// An argument of the class's __init__. Those of the old version are not carried over, and a warning names them.
     #[arg(long = "arg", value_name = "NAME=VALUE", value_parser = name_and_value)]
     arguments: Vec<(String, String)>,
-    /// An environment variable of the replicas. Those of the old version are not carried over.
+    /// An environment variable of the replicas. Those of the old version are not carried over either.
     #[arg(long = "env", value_name = "NAME=VALUE", value_parser = name_and_value)]
     variables: Vec<(String, String)>,
     /// Run the new version beside the old one, for this share of the requests from 0 to 1.

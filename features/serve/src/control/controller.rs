@@ -206,7 +206,7 @@ impl<M: Protocol> Controller<M> {
         range: (usize, usize),
         is_deploy: bool,
     ) -> Result<(), ServiceError> {
-        check_range(range.0, range.1).map_err(ServiceError::Setting)?;
+        check_range(range.0, range.1)?;
         let running = self.deployments[STABLE].rollout.version().cloned();
         let version = match running.filter(Version::is_declared) {
             Some(running) if is_deploy => {
@@ -228,7 +228,7 @@ impl<M: Protocol> Controller<M> {
 
     /// Returns once the least number of replicas are ready. If they do not start, the range stays as it was.
     async fn scale(&mut self, range: (usize, usize)) -> Result<(), ServiceError> {
-        check_range(range.0, range.1).map_err(ServiceError::Setting)?;
+        check_range(range.0, range.1)?;
         let previous = self.set_range(range);
         if range.0 <= previous.0 {
             return Ok(());

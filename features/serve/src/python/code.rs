@@ -37,6 +37,9 @@ pub(crate) struct Code {
     pub(crate) python: PythonCode,
     /// The command of a model server.
     pub(crate) command: Vec<String>,
+    /// Names the arguments and variables that it was given, so that an update can report those that it drops.
+    #[serde(default)]
+    pub(crate) given: Vec<String>,
 }
 
 /// Where a replica finds its code.
@@ -112,9 +115,7 @@ impl Code {
                 return Ok(placed(Process::<ClassMsg, _>::hosted(REPLICA, source), demand, plan));
             }
             Interface::Asgi => servers::asgi(&plan.settings),
-            Interface::Model => {
-                servers::model(&self.command, &plan.settings).map_err(Fault::new)?
-            }
+            Interface::Model => servers::model(&self.command, &plan.settings)?,
         };
         let spec = PythonServer::spec((source, plan.interface, command));
         Ok(placed(spec.shutdown(stop_timeout(plan.interface) + KILL_TIMEOUT), demand, plan))

@@ -38,6 +38,9 @@ struct Request {
     /// whereas the pickle becomes an object, which the right `objects` reads.
     #[serde(default)]
     variables: BTreeMap<String, String>,
+    /// See [`Code::given`].
+    #[serde(default)]
+    given: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -100,7 +103,8 @@ pub fn host_replicas(builder: NodeBuilder) -> NodeBuilder {
 #[inline(never)]
 pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String, Fault>> {
     Box::pin(async move {
-        let Request { name, action, command, variables } = serde_json::from_slice(&request.json)?;
+        let Request { name, action, command, variables, given } =
+            serde_json::from_slice(&request.json)?;
         let code = || {
             let mut python = request
                 .code
@@ -111,7 +115,7 @@ pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String
             for (name, value) in variables {
                 python.environment.set_variable(name, value);
             }
-            Ok::<_, Fault>(Code { id: fastrand::u64(..), python, command })
+            Ok::<_, Fault>(Code { id: fastrand::u64(..), python, command, given })
         };
         let order = match action {
             Action::Start(start) => {

@@ -1,5 +1,7 @@
 //! The commands of the replicas that are servers: uvicorn, and those of models.
 
+use mobula_actors::Fault;
+
 use super::settings::{Interface, Settings};
 use crate::sidecar::ServerCommand;
 
@@ -20,7 +22,7 @@ pub(crate) fn asgi(settings: &Settings) -> ServerCommand {
     command.health_path(ASGI_HEALTH_PATH).health_timeout(settings.health_timeout(Interface::Asgi))
 }
 
-pub(crate) fn model(words: &[String], settings: &Settings) -> Result<ServerCommand, String> {
+pub(crate) fn model(words: &[String], settings: &Settings) -> Result<ServerCommand, Fault> {
     let command =
         ServerCommand::model(words).health_timeout(settings.health_timeout(Interface::Model));
     let command = settings.health_path.iter().fold(command, ServerCommand::health_path);

@@ -129,7 +129,7 @@ impl<M: Protocol> ServiceBuilder<M> {
     /// # Cancel safety
     /// If the future is dropped, the service may still start, and then ends with its node.
     pub async fn start(self, node: &Node) -> Result<Service<M>, ServiceError> {
-        self.check().map_err(ServiceError::Setting)?;
+        self.check()?;
         let _loading = node.not_ready();
         let balancer = Balancer::new(node, &self.name, self.policy);
         if let Some(mut check) = self.health_check {
@@ -168,19 +168,20 @@ impl<M: Protocol> ServiceBuilder<M> {
         self.on_cluster()
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), ServiceError> {
+        let refuse = |why: &str| Err(ServiceError::Setting(why.into()));
         check_range(self.scaling.min, self.scaling.max)?;
         if !(1..=CONCURRENCY_MAX).contains(&self.policy.concurrency) {
-            return Err(format!("the concurrency must be from 1 to {CONCURRENCY_MAX}"));
+            return refuse(&format!("the concurrency must be from 1 to {CONCURRENCY_MAX}"));
         }
         if self.on_partition == OnPartition::Wait && !self.policy.is_on_cluster {
-            return Err("`on_partition` needs `on_cluster`".into());
+            return refuse("`on_partition` needs `on_cluster`");
         }
         if self.health_timeout.is_some() && self.health_check.is_none() {
-            return Err("`health_timeout` needs a `health_check`".into());
+            return refuse("`health_timeout` needs a `health_check`");
         }
         if self.policy.timeout.is_zero() || self.health_timeout == Some(Duration::ZERO) {
-            return Err("the timeout must be longer than zero".into());
+            return refuse("the timeout must be longer than zero");
         }
         Ok(())
     }
@@ -201,12 +202,12 @@ pub(super) fn ends_of(range: &impl RangeBounds<usize>) -> (usize, usize) {
     (min, max)
 }
 
-pub(crate) fn check_range(min: usize, max: usize) -> Result<(), String> {
+pub(crate) fn check_range(min: usize, max: usize) -> Result<(), ServiceError> {
     if min > max || !(1..=REPLICAS_MAX).contains(&max) {
-        return Err(format!(
+        return Err(ServiceError::Setting(format!(
             "cannot run {min} to {max} replicas: the maximum must be from 1 to {REPLICAS_MAX}, \
              and not below the minimum"
-        ));
+        )));
     }
     Ok(())
 }

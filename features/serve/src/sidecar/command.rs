@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mobula_actors::{Actor, Spec};
+use mobula_actors::{Actor, Fault, Spec};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{
@@ -82,21 +82,21 @@ impl ServerCommand {
     }
 
     /// Checks what would otherwise show only as a start that never ends.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), Fault> {
         if !self.mentions(PORT) && !self.mentions(SOCKET) {
-            return Err(format!(
+            return Err(Fault::new(format!(
                 "the command must say where the server listens, as in `--port {PORT}`"
-            ));
+            )));
         }
         let is_key_flag = |word: &String| word.starts_with("--api-key");
         if self.has_key
             && self.words.iter().any(is_key_flag)
             && !self.words.iter().any(|it| it.contains(KEY))
         {
-            return Err(format!(
+            return Err(Fault::new(format!(
                 "write `--api-key {KEY}`, since the server gets a random key; clients send the tokens \
                  of the listener"
-            ));
+            )));
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ impl ServerProcess {
         command: &ServerCommand,
         ctx: &mut Context<A>,
     ) -> Result<Self, Fault> {
-        command.check().map_err(Fault::new)?;
+        command.check()?;
         let key = format!("{:032x}", u128::from_le_bytes(secret()?));
         let folder =
             command.mentions(SOCKET).then(|| private_folder("mobula-server-")).transpose()?;

@@ -327,8 +327,10 @@ impl KeptService {
         let deployment = self.deployment()?;
         let (status, (listing, share)) = (deployment.status(), deployment.listing());
         let version = listing.versions.iter().find(|version| version.pool == Some(STABLE));
+        let current = self.versions.lock().current.clone();
         Ok(json!({
-            "is_declared": self.versions.lock().current.is_declared(&self.plan.name),
+            "is_declared": current.is_declared(&self.plan.name),
+            "given": current.given,
             "hosts": Vec::from_iter(deployment.replicas().iter().map(|(_, it)| it.to_string())),
             "last_failure": listing.last_failure.as_ref().map(|(_, reason)| reason),
             "url": deployment.server.url(),
