@@ -238,12 +238,16 @@ class Declared(WithPods):
 
     def test_mobula_run_starts_what_a_file_declares_and_mobula_check_tries_it(self):
         (self.folder / "model.py").write_text(MODEL.format(version=1))
+        (self.folder / "stock.py").write_text(STOCK.format(version=1, options=""))
         (self.folder / "cluster.toml").write_text(
-            f"name = 'shop'\nargs = ['--python', '{sys.executable}']\n"
+            f"name = 'shop'\nargs = ['--python', '{sys.executable}']\nactors = ['stock.py:stock']\n"
             f"[[service]]\ntarget = 'model:Model'\nlisten = {self.port}\n"
         )
         self.start("run", "-n1", "--dashboard=0", "-f", "cluster.toml", cwd=self.folder)
         eventually(lambda: succeeds(lambda: self.version(1)) == 1)
+        check = self.start("check", "-f", "cluster.toml", cwd=self.folder, log="actors")
+        self.assertEqual(check.wait(PATIENCE_S), 0)
+        self.assertIn("unchecked: Python actor stock: ", (self.folder / "actors").read_text())
 
         (self.folder / "model.py").write_text(MODEL.format(version=0))
         check = self.start("check", "-f", "cluster.toml", cwd=self.folder, log="check")

@@ -4,6 +4,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_command::declared::{ALL_SERVICES, version_label};
 use mobula_net::Verb;
+use mobula_node::check::{Description, Effect, Finding};
 use mobula_node::{Extension, NodeBuilder, WeakNode};
 use serde::{Deserialize, Serialize};
 
@@ -71,4 +72,13 @@ impl Extension for Declarations {
     }
 
     async fn status(&self) {}
+
+    /// Other Python actors keep their code in a deploy.
+    async fn findings(&self, _: &Description) -> Vec<Finding> {
+        let text = "its methods and the attributes in its checkpoint are not compared with the running ones";
+        let unchecked = |actor: &DeclaredActor| {
+            Finding::new(Effect::Unchecked, format!("Python actor {}", actor.name), text)
+        };
+        self.actors.iter().map(unchecked).collect()
+    }
 }
