@@ -318,6 +318,13 @@ class Details(Case):
         self.assertIs(read.by_name["tea"], read.items[0])
         self.assertNotIn("count", vars(read))
 
+    def test_an_object_that_occurs_twice_is_reported_unless_it_cannot_change(self):
+        item, frozen = Item("tea"), dataclasses.make_dataclass("Frozen", [("n", int)], frozen=True)
+        with self.reports(r"\[1\] is the same object as an earlier part"):
+            stored([item, item], list[Item])
+        with self.reports():
+            stored([frozen(1)] * 2, list[frozen])
+
     def test_an_attribute_is_not_stored_as_a_copy_of_a_field(self):
         basket = Basket([Item("tea")])
         basket.chosen, basket.items[0].basket = basket.items, basket
@@ -342,10 +349,10 @@ class Details(Case):
         self.assertRegex(*warnings, "`_seen`, which no longer fits Change")
 
     def test_what_an_equal_value_would_lose_is_reported_once(self):
-        item = Item("tea")
-        item.lock = threading.Lock()
+        item, other = Item("tea"), Item("jam")
+        item.lock = other.lock = threading.Lock()
         for value, kind, problem in [
-            ([item, item], list[Item], r"^the value is not stored whole: \[0\].lock is no field"),
+            ([item, other], list[Item], r"^the value is not stored whole: \[0\].lock is no field"),
             ({"a": (1, 2)}, Any, r"\['a'\] is of type tuple, and would come back as list"),
             (defaultdict(list), dict, "type defaultdict"),
         ]:

@@ -13,7 +13,7 @@ from typing import Any
 from uuid import UUID
 
 from .attributes import attributes_of, stored_attribute
-from .classes import PLAIN, SCALARS, fields_of, is_record
+from .classes import PLAIN, SCALARS, fields_of, is_model, is_record
 from .details import unset_keys
 from .names import add_attributes
 from .reading import Mismatch, Reader, Reading, Rules
@@ -23,6 +23,9 @@ SETS = (set, frozenset)
 #: An object of exactly these classes holds nothing but its items.
 CONTAINERS = frozenset((list, dict, tuple, *SETS))
 ABSENT = object()
+COPIED = (
+    "is the same object as an earlier part, and would come back as a copy: keep it once, or copy it yourself"
+)
 
 #: The form and the key of a path, and what two containers have there.
 Part = tuple[str, Any, Any, Any]
@@ -45,6 +48,7 @@ class RoundTrip:
         # A record may hold anything, such as a client, which is not worth pickling.
         if type(value) in PLAIN and not self.reading.records and _pickle_alike(value, self.rebuilt):
             return
+        self._minds_copies = may_add
         comparison = self._compare(value)
         for record, name, it in comparison.lost_attributes if may_add else ():
             if (text := stored_attribute(record, name, it, comparison.parts)) is not None:
@@ -56,7 +60,7 @@ class RoundTrip:
             self._compare(value)
 
     def _compare(self, value: Any) -> _Comparison:
-        comparison = _Comparison()
+        comparison = _Comparison(self._minds_copies)
         self.has_same_types, self.losses = comparison.compare(value, self.rebuilt), comparison.losses
         return comparison
 
@@ -79,7 +83,9 @@ def has_lost_nothing(value: Any, rebuilt: Any) -> bool:
 
 
 class _Comparison:
-    def __init__(self) -> None:
+    def __init__(self, minds_copies: bool = False) -> None:
+        #: Whether it is a loss if an object that occurs twice comes back as two.
+        self._minds_copies = minds_copies
         self.losses: list[Mismatch] = []
         self.lost_attributes: list[tuple[Any, str, Any]] = []
         #: The ids of the parts of the value that can be changed in place.
@@ -96,6 +102,9 @@ class _Comparison:
         kind, known = type(value), len(self.losses)
         is_same_type = kind is type(rebuilt)
         if (parts := _parts(value, rebuilt)) is not None:
+            is_copied = id(value) in self.parts and (id(value), id(rebuilt)) not in self._pairs
+            if is_copied and self._minds_copies and not _is_frozen(kind):
+                self.losses.append(Mismatch(COPIED))
             self._pairs[id(value), id(rebuilt)] = value, rebuilt
             if not isinstance(value, (tuple, frozenset)):
                 self.parts.add(id(value))
@@ -205,6 +214,12 @@ def _parts(value: Any, rebuilt: Any) -> Iterable[Part] | None:
             parts += (".(a key)", None, key, again), ("[{!r}]", key, it, rebuilt[again])
         return parts
     return None
+
+
+def _is_frozen(kind: Any) -> bool:
+    if is_model(kind):
+        return bool(kind.model_config.get("frozen"))
+    return is_record(kind) and kind.__dataclass_params__.frozen
 
 
 def _is_equal(value: Any, rebuilt: Any) -> bool:

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from .._errors import MobulaError
 from .._openai_client import is_refused_for_good, retry_after
 from .attempts import current_step
-from .errors import Fatal, described, leaves
+from .errors import Fatal, leaves
 from .limits import COUNT_MAX
 from .queues import Queue
 from .steps import Duration, checked_pauses, milliseconds
@@ -144,14 +144,6 @@ def charge(tokens: int) -> None:
     """States what a model has reported. If that is nothing, the whole reservation counts."""
     if tokens:
         current_step().spent("tokens", tokens)
-
-
-def handle_failure(error: Exception) -> None:
-    """Reports a failed request to the running step. Raises `Fatal` if it would fail again."""
-    failure = Failure.of(error)
-    failure.report()
-    if failure.is_final:
-        raise Fatal(described(error)) from error
 
 
 def check_finish(reason: str | None, imposed_limit: int | None = None) -> None:
