@@ -2,6 +2,7 @@
 //!
 //! The journal has the time of its latest activity, and the witness file of a node has the value that
 //! the node last saw there. The journal is written first, so it is never behind unless it was restored.
+//! A node without a file cannot tell that, so it only counts its activity, and leaves the journal behind for the others.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,17 +21,18 @@ impl Journal {
     pub async fn accept(&self) -> Result<()> {
         self.migrate().await?;
         self.intervene(queries::after_loss()).await?;
-        self.advance().await.map(drop)
+        self.advance(Clock::System.now()).await.map(drop)
     }
 
-    /// Raises the time of the latest activity, even if the clock has gone back. All nodes write this
-    /// row, so it is kept out of group commits.
-    async fn advance(&self) -> Result<Millis> {
+    /// Raises the time of the latest activity to `time`, or else by one. All nodes write this row, so it
+    /// is kept out of group commits.
+    async fn advance(&self, time: Millis) -> Result<Millis> {
         let advance = sql!(
             "INSERT INTO mobula_progress AS p VALUES ('journal', $1) ON CONFLICT (name)
-             DO UPDATE SET reached = CASE WHEN p.reached < $1 THEN $1 ELSE p.reached + 1 END
+             DO UPDATE SET reached = CASE WHEN p.reached < $2 THEN $2 ELSE p.reached + 1 END
              RETURNING reached",
             Clock::System.now(),
+            time,
         );
         self.execute(vec![advance])
             .await?
@@ -72,8 +74,9 @@ impl Witness {
 
     /// The file is not synced: one that a power failure leaves behind is merely less strict.
     pub(crate) async fn update(&self) -> Result<()> {
-        let text = format!("{} {}\n", self.journal_id, self.journal.advance().await?);
-        let Some(file) = &self.file else { return Ok(()) };
+        let Some(file) = &self.file else { return self.journal.advance(0).await.map(drop) };
+        let reached = self.journal.advance(Clock::System.now()).await?;
+        let text = format!("{} {reached}\n", self.journal_id);
         let new = file.with_added_extension("new");
         let written = fs::write(&new, text).and_then(|()| fs::rename(&new, file));
         written.map_err(|error| JournalError::Store(format!("{}: {error}", file.display())))

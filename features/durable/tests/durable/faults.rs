@@ -120,6 +120,24 @@ async fn an_old_backup_is_refused_until_it_is_accepted() {
 }
 
 #[tokio::test]
+async fn a_node_without_a_witness_file_does_not_hide_a_restore_from_the_others() {
+    let (journal, folder) = (Journal::memory().await.unwrap(), tempfile::tempdir().unwrap());
+    let file = folder.path().join("witness");
+    let durable = || bank(Durable::new(journal.clone()));
+    start(durable().witness_file(&file)).await.stop().await;
+    // The node has seen a later journal than this one.
+    let text = std::fs::read_to_string(&file).unwrap();
+    let (id, time) = text.trim().rsplit_once(' ').unwrap();
+    let seen = time.parse::<u64>().unwrap() + 100;
+    std::fs::write(&file, format!("{id} {seen}")).unwrap();
+    eventually(async || SystemTime::now() > SystemTime::UNIX_EPOCH + Duration::from_millis(seen))
+        .await;
+    start(durable()).await.stop().await;
+    let refusal = member().durable(durable().witness_file(&file)).start().await.unwrap_err();
+    assert!(refusal.to_string().contains("older than"), "{refusal}");
+}
+
+#[tokio::test]
 async fn a_clock_that_is_set_back_is_reported_and_delays_only_timers() {
     static MINUTES: AtomicU64 = AtomicU64::new(60);
     let clock = || SystemTime::now() + Duration::from_mins(MINUTES.load(Ordering::SeqCst));
