@@ -36,7 +36,7 @@ impl Changes {
         }
         // The last commit of a dead node is never announced, and may still be under way.
         self.seen = None;
-        self.runtime.host_changes.fetch_add(1, Ordering::Relaxed);
+        self.runtime.doubts.fetch_add(1, Ordering::Relaxed);
         true
     }
 

@@ -156,9 +156,8 @@ impl Journal {
     }
 
     /// Deletes an entity or a workflow, and returns whether it existed. A node that has the entity in
-    /// memory keeps it until its next write or until it is idle;
-    /// [`DurableNode::erase`](crate::DurableNode::erase) also removes that copy. For its parent, an open child fails
-    /// with an unknown outcome.
+    /// memory stops answering from there within a few seconds, or at once with
+    /// [`DurableNode::erase`](crate::DurableNode::erase). For its parent, an open child fails with an unknown outcome.
     ///
     /// # Errors
     /// Fails if the database cannot be written.
@@ -167,7 +166,8 @@ impl Journal {
         self.release_parent_of(&actor).await?;
         let rows = self.intervene(queries::erase(&actor, format)).await?;
         if format >= 3 {
-            self.intervene(vec![queries::tell_late_projections(&actor)]).await?;
+            self.intervene(vec![queries::tell_late_projections(&actor), queries::count_erasure()])
+                .await?;
         }
         Ok(rows.iter().any(|rows| !rows.is_empty()))
     }

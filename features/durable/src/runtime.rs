@@ -30,8 +30,8 @@ pub(crate) struct Runtime {
     pub(crate) committer: Committer,
     pub(crate) clock: Clock,
     pub(crate) scan_interval: Duration,
-    /// How often the hosts of this node's kinds have changed.
-    pub(crate) host_changes: AtomicU64,
+    /// How often a run may have been fenced without noticing: the hosts have changed, or an operator has erased an actor.
+    pub(crate) doubts: AtomicU64,
     pub(crate) backlogs: Backlogs,
     pub(crate) attempts: Attempts,
     pub(crate) sinks: SinkNames,
@@ -74,7 +74,7 @@ impl Runtime {
             journal,
             clock,
             scan_interval: SCAN_INTERVAL,
-            host_changes: AtomicU64::new(0),
+            doubts: AtomicU64::new(0),
             me,
             context,
             step_observer: None,

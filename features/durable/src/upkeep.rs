@@ -69,6 +69,19 @@ pub(crate) async fn count_stuck(
     }
 }
 
+/// Keeps an entity that an operator has erased from answering with its state in memory (DE-5).
+pub(crate) async fn watch_erasures(runtime: Arc<Runtime>) {
+    let (mut changes, mut seen) = (Changes::new(runtime.clone(), &[]), None);
+    loop {
+        changes.next(None).await;
+        let rows = runtime.committer.read(queries::erasures()).await;
+        let erasures = rows.first().and_then(|row| row.optional(0));
+        if std::mem::replace(&mut seen, erasures) != erasures {
+            runtime.doubts.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
 /// Reloads all actors when the database has lost commits, so that none answers from lost state.
 pub(crate) async fn watch_losses(runtime: Arc<Runtime>, hosts: Vec<Arc<dyn Host>>) {
     let mut reported = runtime.journal.store.losses();

@@ -131,8 +131,7 @@ enum JournalAction {
     Restore { file: PathBuf },
     /// Copy the journal to an empty one, for example in PostgreSQL. Stop all nodes first.
     Copy { target: OsString },
-    /// Delete all data of one entity or workflow. A node that has the entity in memory answers from there
-    /// until the entity is idle, and fails its next write.
+    /// Delete all data of one entity or workflow. Running nodes notice that within a few seconds.
     Erase { kind: String, id: String },
     /// Make a projection go through all entities again, while the nodes run.
     Rebuild { projection: String },

@@ -1,6 +1,7 @@
 //! Entities: actors with a permanent name, whose state is the result of their stored events.
 
 pub(crate) mod answers;
+mod batch;
 pub(crate) mod client;
 pub(crate) mod events;
 mod fields;

@@ -6,14 +6,11 @@
 //!
 //! Invariants:
 //! - **DE-1** The replies of a batch are released only after its events have been committed.
-//! - **DE-2** A message whose handler fails, or whose events make `apply` panic, leaves no event,
-//!   no outgoing message and no change of the state. The rest of its batch is not affected.
 //! - **DE-3** No stored message overtakes one that waits for a retry.
 //! - **DE-4** An item of a feed takes effect once, because its offset is committed with its events.
-//! - **DE-5** After the hosts have changed, a read waits for a proof that the run is not fenced. A node that was cut
-//!   off may have taken the entity over meanwhile, and a run that only reads would never notice.
+//! - **DE-5** After the hosts have changed or an operator has erased an actor, a read waits for a proof that the run
+//!   is not fenced. The entity may be gone or have another node, and a run that only reads would never notice.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -24,21 +21,20 @@ use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::{Event, Inbox};
 use serde_bytes::ByteBuf;
 
-use super::answers::{Answers, StoredAnswer};
+use super::Entity;
+use super::answers::StoredAnswer;
+use super::batch::{Batch, Handled};
 use super::events::Followers;
 use super::input::{EntityError, Input, Request};
 use super::retries::Retries;
-use super::state::{Record, State};
-use super::{Answer, Entity, Tx};
-use crate::codec::{decode, encode};
-use crate::error::{JournalError, catch_panic, storable};
+use super::state::State;
+use crate::codec::decode;
+use crate::error::{JournalError, storable};
 use crate::host::{Behaviour, stuck};
 use crate::journal::ONE_MORE_ATTEMPT;
-use crate::limits::{BATCH_MESSAGES_MAX, GROUP_BYTES, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{BATCH_MESSAGES_MAX, GROUP_BYTES};
 use crate::run::{Halt, Records, Run, Stored};
-use crate::sink;
 use crate::status::Condition;
-use crate::store::sql;
 use crate::time::Millis;
 
 /// Says why the code could not handle an entity or its stored messages, although they have been decoded.
@@ -68,14 +64,14 @@ impl<E: Entity> Behaviour for Entities<E> {
         inbox: &'a Inbox<Self::Msg>,
     ) -> BoxFuture<'a, Result<(), Halt>> {
         Box::pin(async move {
-            let host_changes = run.runtime.host_changes.load(Ordering::Relaxed);
+            let doubts = run.runtime.doubts.load(Ordering::Relaxed);
             let state = State::<E>::load(run.records()).await?;
             run.set_condition(Condition::IDLE);
             run.flush().await;
             // A time of 0 has always passed, so the stored messages are read at once.
             let next_due = run.had_messages.then_some(0);
             let entity = ActiveEntity {
-                host_changes,
+                doubts,
                 run,
                 state,
                 batch: Batch::default(),
@@ -146,39 +142,8 @@ struct ActiveEntity<'a, E> {
     next_due: Option<Millis>,
     retries: Retries,
     followers: Followers,
-    /// How often the hosts had changed before the last commit or check of the fence.
-    host_changes: u64,
-}
-
-/// The result of handling one message. The outer error ends the run, whereas the inner one fails only
-/// this message. The value is the encoded answer to a [`Request`], if there is one.
-type Handled = Result<Result<Option<ByteBuf>, Fault>, Halt>;
-
-/// What a handler that has succeeded wants to store.
-struct HandlerOutput<E: Entity> {
-    tx: Tx<E>,
-    encoded_events: Vec<ByteBuf>,
-    /// The size of the events and the outgoing messages.
-    bytes: usize,
-}
-
-/// The handled messages that are not committed yet.
-#[derive(Default)]
-struct Batch {
-    record: Record,
-    /// The replies, which wait for the commit (DE-1).
-    answers: Vec<Answer>,
-    stored_answers: Answers,
-    cancelled_timers: Vec<String>,
-    /// The number of effects for each kind of sink.
-    emitted: BTreeMap<String, u64>,
-    /// The size of the events, messages and answers. The batch is full at [`GROUP_BYTES`].
-    bytes: usize,
-    /// Whether to commit even without events, which proves that the run is not fenced.
-    must_commit: bool,
-    /// Whether it has a message other than a timer.
-    has_sent: bool,
-    erase: Option<Reply<()>>,
+    /// The doubts of the node before the last commit or check of the fence.
+    doubts: u64,
 }
 
 impl<E: Entity> ActiveEntity<'_, E> {
@@ -216,8 +181,8 @@ impl<E: Entity> ActiveEntity<'_, E> {
     /// Stores the batch and sends its replies. Returns the request to erase the entity, if any.
     async fn commit(&mut self) -> Result<Option<Reply<()>>, Halt> {
         let Batch { mut record, answers, must_commit, erase, .. } = std::mem::take(&mut self.batch);
-        let host_changes = self.run.runtime.host_changes.load(Ordering::Relaxed);
-        let needs_proof = std::mem::replace(&mut self.host_changes, host_changes) != host_changes;
+        let doubts = self.run.runtime.doubts.load(Ordering::Relaxed);
+        let needs_proof = std::mem::replace(&mut self.doubts, doubts) != doubts;
         if must_commit || !record.events.is_empty() || self.run.has_staged() {
             if !record.events.is_empty() {
                 self.run.notify_projections();
@@ -244,7 +209,9 @@ impl<E: Entity> ActiveEntity<'_, E> {
         for _ in 0..BATCH_MESSAGES_MAX {
             match first.take().or_else(|| inbox.try_next()) {
                 Some(Input::Message(message)) => {
-                    if let Err(fault) = self.handle(message, None, false).await? {
+                    if let Err(fault) =
+                        self.batch.handle(self.run, &mut self.state, message, None, false).await?
+                    {
                         self.log_failure(&fault);
                     }
                 }
@@ -292,7 +259,11 @@ impl<E: Entity> ActiveEntity<'_, E> {
             }
         }
         let answer = match detached::receive(|| decode(&message)) {
-            (Ok(message), pending) => match self.handle(message, pending, is_of_step).await? {
+            (Ok(message), pending) => match self
+                .batch
+                .handle(self.run, &mut self.state, message, pending, is_of_step)
+                .await?
+            {
                 Ok(answer) => answer,
                 Err(fault) => {
                     // For a step, Python's record of the exception follows the text.
@@ -393,102 +364,9 @@ impl<E: Entity> ActiveEntity<'_, E> {
 
     async fn handle_decoded(&mut self, message: Result<E::Msg, JournalError>) -> Handled {
         match message {
-            Ok(message) => self.handle(message, None, false).await,
+            Ok(message) => self.batch.handle(self.run, &mut self.state, message, None, false).await,
             Err(error) => Ok(Err(error.into())),
         }
-    }
-
-    /// Runs the handler, applies its events, and adds its effects to the batch if all went well
-    /// (DE-2).
-    async fn handle(
-        &mut self,
-        message: E::Msg,
-        pending: Option<detached::Answer>,
-        is_of_step: bool,
-    ) -> Handled {
-        let HandlerOutput { mut tx, encoded_events, bytes } =
-            match self.run_handler(message, is_of_step).await {
-                Ok(handled) => handled,
-                Err(fault) => return Ok(Err(fault)),
-            };
-        let answer = match pending.map_or(Ok(None), take_answer) {
-            Ok(answer) => answer,
-            Err(fault) => return Ok(Err(fault)),
-        };
-        let entity = &mut self.state.entity;
-        let decoded = std::mem::take(&mut tx.events);
-        let apply = async { decoded.into_iter().for_each(|event| entity.apply(event)) };
-        if let Err(panic) = catch_panic(apply).await {
-            // The state may be half changed, so it is rebuilt from the journal and this batch.
-            self.state = Box::pin(State::load_with(self.run, &self.batch.record)).await?;
-            return Ok(Err(Fault::permanent(format!("`apply` {panic}"))));
-        }
-        self.batch.bytes += bytes + answer.as_ref().map_or(0, |answer| answer.len());
-        self.batch.record.events.extend(encoded_events);
-        self.accept(tx);
-        Ok(Ok(answer))
-    }
-
-    /// Runs the handler and checks that its transaction can be stored. The batch does not change yet.
-    async fn run_handler(
-        &mut self,
-        message: E::Msg,
-        is_of_step: bool,
-    ) -> Result<HandlerOutput<E>, Fault> {
-        let mut tx = Tx::new(self.run.name.clone(), &self.run.runtime);
-        tx.is_for_step = is_of_step;
-        tx.follows_unsaved_message = self.batch.has_sent;
-        catch_panic(self.state.entity.handle(message, &mut tx)).await.map_err(Fault::new)??;
-        let encoded = tx.events.iter().map(encode).collect::<Result<Vec<_>, _>>()?;
-        let sent = tx.messages.iter().map(|message| message.content.len());
-        let bytes: usize = encoded.iter().map(|event| event.len()).chain(sent).sum();
-        if bytes > TRANSACTION_BYTES_MAX {
-            return Err(Fault::new(format!(
-                "the handler stores {bytes} bytes; the limit is {TRANSACTION_BYTES_MAX}"
-            )));
-        }
-        for effect in
-            tx.messages.iter().filter(|message| message.to.kind.starts_with(sink::KIND_PREFIX))
-        {
-            if !self.run.runtime.sinks.has(&effect.to.name) {
-                Box::pin(self.run.runtime.check_sink(&effect.to.name)).await?;
-            }
-        }
-        // Applying the decoded events gives the same state now as after a restart.
-        tx.events = encoded.iter().map(|event| decode(event)).collect::<Result<_, _>>()?;
-        Ok(HandlerOutput { tx, encoded_events: encoded, bytes })
-    }
-
-    /// Adds the timers, messages and replies of a transaction to the batch.
-    fn accept(&mut self, tx: Tx<E>) {
-        for timer in tx.cancelled_timers {
-            self.run.stage(sql!(
-                "DELETE FROM mobula_message WHERE kind = $1 AND name = $2 AND timer = $3",
-                &*tx.me.kind,
-                &*tx.me.name,
-                &*timer
-            ));
-            self.batch.cancelled_timers.push(timer);
-        }
-        for message in tx.messages {
-            if message.to.kind.starts_with(sink::KIND_PREFIX) {
-                *self.batch.emitted.entry(message.to.kind.clone()).or_default() += 1;
-            }
-            self.batch.has_sent |= message.timer.is_empty();
-            self.run.send(message);
-        }
-        self.batch.answers.extend(tx.answers);
-        self.batch.must_commit |= tx.must_commit;
-    }
-}
-
-fn take_answer(mut pending: detached::Answer) -> Result<Option<ByteBuf>, Fault> {
-    match pending.take().transpose().map_err(Fault::new)? {
-        Some(answer) if answer.len() > VALUE_BYTES_MAX => Err(Fault::new(format!(
-            "its answer has {} bytes; the limit is {VALUE_BYTES_MAX}",
-            answer.len()
-        ))),
-        answer => Ok(answer.map(ByteBuf::from)),
     }
 }
 

@@ -44,6 +44,19 @@ pub(crate) fn erase(actor: &Name, format: u32) -> Vec<Statement> {
     statements
 }
 
+/// Makes the nodes check the entities that they have in memory.
+pub(crate) fn count_erasure() -> Statement {
+    sql!(
+        "INSERT INTO mobula_progress AS p VALUES ('erasures', 1) ON CONFLICT (name)
+         DO UPDATE SET reached = p.reached + 1"
+    )
+}
+
+/// Selects what [`count_erasure`] has counted.
+pub(crate) fn erasures() -> Statement {
+    sql!("SELECT reached FROM mobula_progress WHERE name = 'erasures'")
+}
+
 /// Tells the projections that have begun with an entity while its erasure was being committed.
 pub(crate) fn tell_late_projections(actor: &Name) -> Statement {
     sql!(

@@ -91,6 +91,7 @@ impl Started {
         tasks.spawn(waker::notify(runtime.clone(), node.downgrade(), Durable::send_wake));
         tasks.spawn(upkeep::announce_commits(runtime.clone(), self.witness.clone()));
         tasks.spawn(upkeep::expire_answers(runtime.clone()));
+        tasks.spawn(upkeep::watch_erasures(runtime.clone()));
         tasks.spawn(upkeep::watch_losses(runtime.clone(), hosts.to_vec()));
         tasks.spawn(upkeep::count_stuck(
             runtime.clone(),

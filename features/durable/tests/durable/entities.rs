@@ -64,13 +64,16 @@ async fn a_damaged_record_stops_only_its_entity(database: &Database) {
     node.stop().await;
     database
         .query("UPDATE mobula_record SET body = substr(body, 1, 9) WHERE sequence = 2 RETURNING 1");
-    let node = database.node(bank).await;
+    let node = database.quick_node(bank).await;
     assert!(matches!(balance(&node, "anna").await, Err(CallError::Rejected(Why::Denied(_)))));
     assert_eq!(balance(&node, "ben").await, Ok(1));
     let stuck = listed(&database.journal().await, Status::Stuck).await;
     assert_eq!(stuck.reason, "record 2 cannot be read: its checksum is wrong");
     node.erase::<Account>("anna").await.unwrap();
     assert_eq!(balance(&node, "anna").await, Ok(0));
+    // DE-5: an operator erases an entity that is in memory, and that is only read.
+    assert!(database.journal().await.erase(Account::KIND, "ben").await.unwrap());
+    eventually(async || balance(&node, "ben").await == Ok(0)).await;
 }
 
 async fn a_timer_outlives_its_node_and_replaces_its_namesake(database: &Database) {
