@@ -222,6 +222,32 @@ class Combining(TestCase):
             rows_of(numbers.map(lambda table: table.slice(1)).shard(0, 2, equal=True))
         self.assertIn("the shards are not equal", str(caught[0].message))
 
+    def test_a_shard_of_sql_comes_with_a_warning_until_it_is_materialized(self):
+        query = mobula.sql("select * from t order by n % 2", t=mobula.from_items({"n": n} for n in range(4)))
+        for pipeline, expected in [(query, 1), (query.sort("n"), 1), (query.materialize(), 0)]:
+            with warnings.catch_warnings(record=True) as caught:
+                warnings.simplefilter("always")
+                rows_of(pipeline.shard(0, 2))
+            self.assertEqual(sum("shards can overlap" in str(it.message) for it in caught), expected)
+
+    def test_the_rows_that_show_the_types_pass_each_stage_once(self):
+        class FirstSeen:
+            def __init__(self):
+                self.seen = set()
+
+            def __call__(self, table):
+                is_new = [n not in self.seen and n > 2 for n in table["n"].to_pylist()]
+                self.seen.update(table["n"].to_pylist())
+                return table.filter(pa.array(is_new, pa.bool_()))
+
+        numbers = mobula.from_items({"n": n} for n in range(20))
+        kept = numbers.ask(FirstSeen, replicas=1).ask(FirstSeen, replicas=1).materialize()
+        self.assertEqual([row["n"] for row in rows_of(kept)], list(range(3, 20)))
+
+    def test_the_two_zeros_of_floats_are_sorted_as_one_key(self):
+        rows = mobula.from_items({"x": x, "day": day} for day in (1, 2) for x in (-0.0, 0.0))
+        self.assertEqual([row["day"] for row in rows_of(rows.sort(["x", "day"]))], [1, 1, 2, 2])
+
     def test_mistakes_are_refused_with_their_cause(self):
         numbers, texts = mobula.from_items([{"id": 7}]), mobula.from_items([{"id": "007"}])
         for pipeline, message in [

@@ -30,11 +30,12 @@ pub(super) struct Applied<'a> {
 }
 
 impl<'a> Applied<'a> {
-    /// Returns the output for all good rows.
+    /// Returns the output for all good rows. `sampled` is the outcome of an earlier call with this input.
     pub(super) fn new(
         run: &'a Execution<'a>,
         index: usize,
         input: &'a RecordBatch,
+        sampled: Option<Outcome>,
     ) -> Result<(Self, RecordBatch)> {
         let mut this =
             Self { run, index, input, outputs: Vec::new(), calls: Vec::new(), bad: Vec::new() };
@@ -42,7 +43,10 @@ impl<'a> Applied<'a> {
         let ranges = (0..rows)
             .step_by(stage.rows_max)
             .map(|start| start..start + stage.rows_max.min(rows - start));
-        this.call(&ranges.collect::<Vec<_>>())?;
+        match sampled {
+            Some(outcome) => this.take(0..rows, outcome)?,
+            None => this.call(&ranges.collect::<Vec<_>>())?,
+        }
         let outputs = std::mem::take(&mut this.outputs);
         let output = match run.types.after(index + 1) {
             Some(schema) if !outputs.is_empty() => {

@@ -10,7 +10,7 @@ use crate::source::{Source, chunks};
 use crate::stage::{Stage, outcomes};
 use crate::widening;
 
-/// The size of the first sample.
+/// A quick sample passes so many rows one by one, and a thorough one begins with as many at once.
 const FIRST_ROWS: usize = 8;
 /// A thorough sample ends when this many rows have passed all stages, even if a column had only nulls.
 const PASSED_ROWS_MAX: usize = 1_024;
@@ -19,7 +19,7 @@ const FAILURES_MAX: usize = 16;
 /// How many rows [`sample`] passes through the stages.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sampling {
-    /// A few rows suffice, because they are computed twice, and types can still widen later.
+    /// A few rows suffice, because types can still widen later. The job uses the outcomes of their calls.
     Quick,
     /// It goes on while a column has had only nulls.
     Thorough,
@@ -106,18 +106,24 @@ impl Sampler<'_> {
     fn is_done(&self) -> bool {
         let mut fields = self.schemas.iter().skip(1).flat_map(|schema| schema.fields());
         let is_known = self.passed > 0 && !fields.any(|it| columns::is_unknown(it.data_type()));
-        let is_enough = self.passed > 0 || (self.read > 0 && self.failures.is_empty());
+        let is_enough = self.passed > 0 || self.failures.is_empty();
         is_known
-            || (is_enough && self.sampling == Sampling::Quick)
+            || (self.sampling == Sampling::Quick && !self.keeps_calls() && is_enough)
             || self.passed >= PASSED_ROWS_MAX
             || self.failures.len() >= FAILURES_MAX
             || self.read >= SAMPLE_ROWS_MAX
     }
 
+    /// A single row is at the start of one of the job's batches, however those are cut.
+    fn keeps_calls(&self) -> bool {
+        self.sampling == Sampling::Quick && self.read < FIRST_ROWS as u64
+    }
+
     fn take(&mut self, rows: &RecordBatch) -> Result<()> {
         let mut start = 0;
         while start < rows.num_rows() && !self.is_done() {
-            let length = self.step.min(rows.num_rows() - start);
+            let length =
+                if self.keeps_calls() { 1 } else { self.step.min(rows.num_rows() - start) };
             let failure = self.pass(rows.slice(start, length))?;
             self.step = if failure.is_some() { 1 } else { 2 * length };
             // After a failure, the same rows are tried one by one.
@@ -133,7 +139,12 @@ impl Sampler<'_> {
     /// Returns the error of a stage that fails on these rows.
     fn pass(&mut self, mut rows: RecordBatch) -> Result<Option<DataError>> {
         for (next, stage) in (1..).zip(self.stages) {
-            rows = match stage.call(rows.slice(0, stage.rows_max.min(rows.num_rows())))? {
+            let input = rows.slice(0, stage.rows_max.min(rows.num_rows()));
+            let outcome = stage.call(input.clone())?;
+            if self.keeps_calls() {
+                stage.sampled.keep(input, outcome.clone());
+            }
+            rows = match outcome {
                 Ok(output) if output.num_rows() == 0 => {
                     return Ok(outcomes::first_failure(&output).map(|cause| stage.error(cause)));
                 }

@@ -75,11 +75,15 @@ impl<'a> Steps<'a> {
     /// Runs all that have not finished, and returns the input with their parts in their places.
     pub(super) fn run(&mut self, stored_plan: StoredPlan) -> Result<Input> {
         let may_run = stored_plan == StoredPlan::Replaced || self.output.plan(0)?.is_none();
+        // The parts of a step do not show where their order comes from.
+        let mut note = self.outer.input.note_on_shards();
         self.outer.input.with_steps_replaced(&mut |number, step| {
             if !may_run && !self.output.step(number).is_finished()? {
                 return Err(self.output.changed("some of its files were removed"));
             }
-            self.run_one(number, step).map(Origin::Stored)
+            let mut stored = self.run_one(number, step)?;
+            stored.notes.extend(note.take());
+            Ok(Origin::Stored(stored))
         })
     }
 

@@ -16,6 +16,7 @@ use crate::error::Result;
 use crate::limits::CALL_ROWS_DEFAULT;
 use crate::memory::{Account, added_bytes, bytes_of};
 use crate::source::{Chunk, Reader};
+use crate::stage::Outcome;
 
 /// Where the rows of one piece go.
 pub(super) trait Sink {
@@ -136,8 +137,10 @@ impl<'a> Worker<'a> {
             return self.write(rows, held).map(|()| bad);
         }
         while start < rows.num_rows() {
-            let length = self.slice_rows(index).min(rows.num_rows() - start);
-            let found = self.apply(index, &rows.slice(start, length), held)?;
+            let rest = rows.slice(start, rows.num_rows() - start);
+            let (length, sampled) = self.run.stages[index].sampled.take(&rest).unzip();
+            let length = length.unwrap_or_else(|| self.slice_rows(index).min(rest.num_rows()));
+            let found = self.apply(index, &rest.slice(0, length), sampled, held)?;
             bad.extend(found.into_iter().map(|(at, row)| (start + at, row)));
             start += length;
         }
@@ -154,7 +157,13 @@ impl<'a> Worker<'a> {
         }
     }
 
-    fn apply(&mut self, index: usize, input: &RecordBatch, held: usize) -> Result<Vec<Indexed>> {
+    fn apply(
+        &mut self,
+        index: usize,
+        input: &RecordBatch,
+        sampled: Option<Outcome>,
+        held: usize,
+    ) -> Result<Vec<Indexed>> {
         let (run, meter) = (self.run, &self.run.meters[index + 1]);
         // The answers of a pool are copied into one batch.
         let copies = if run.stages[index].is_costly() { 2 } else { 1 };
@@ -162,7 +171,8 @@ impl<'a> Worker<'a> {
         if first_call.is_none() {
             self.reserve(meter, held + copies * input.num_rows() * meter.row_bytes());
         }
-        let (applied, output) = meter.working.during(|| Applied::new(run, index, input))?;
+        let (applied, output) =
+            meter.working.during(|| Applied::new(run, index, input, sampled))?;
         let bytes = added_bytes(input, &output);
         meter.record(input.num_rows(), bytes);
         self.hold(held + bytes);

@@ -81,14 +81,20 @@ impl Input {
             let query = Query::plan(form, tables, engine.clone(), options, control)?;
             let mut outline =
                 self.views.iter().try_fold(query.outline.clone(), |it, view| view.outline(it))?;
-            let is_shard = |view: &View| matches!(view, View::Shard { .. });
-            if self.views.iter().any(is_shard) && !form.states_order() {
-                let note = "a query may order its rows differently in each run, so its shards can overlap; add `order by`, or `materialize` it first";
-                outline.notes.push(note.into());
-            }
+            outline.notes.extend(self.note_on_shards());
             return Ok(Opened::Query(Box::new((query, outline, self.views.clone()))));
         }
         self.source(options, control).map(Opened::Source)
+    }
+
+    /// Warns if it takes a shard of rows whose order comes from SQL. Even `order by` leaves ties open.
+    pub(crate) fn note_on_shards(&self) -> Option<String> {
+        let is_shard = |view: &View| matches!(view, View::Shard { .. });
+        let note = "SQL may order its rows differently in each run, so its shards can overlap; `materialize` it first";
+        if self.views.iter().any(is_shard) && self.origin.has_sql() {
+            return Some(note.into());
+        }
+        self.origin.tables().iter().find_map(|(_, table)| table.note_on_shards())
     }
 
     pub(crate) fn has_steps(&self) -> bool {
@@ -193,6 +199,15 @@ impl Origin {
             Self::Stored(stored) => stored.open(control),
             Self::Union(_) => union::of(self.open_tables(options, control)?, options.rules),
             _ => unreachable!("steps and queries run before their rows are read"),
+        }
+    }
+
+    fn has_sql(&self) -> bool {
+        match self {
+            #[cfg(feature = "query")]
+            Self::Query { form: Form::Sql(_), .. } => true,
+            Self::Step(step) => step.input.origin.has_sql(),
+            _ => self.tables().iter().any(|(_, table)| table.origin.has_sql()),
         }
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod outcomes;
 mod pool;
 mod replica;
+mod sampled;
 mod scaler;
 
 use std::fmt::Display;
@@ -21,6 +22,7 @@ use tokio::sync::Semaphore;
 use self::pool::Pool;
 pub(crate) use self::pool::PoolSpec;
 pub(crate) use self::replica::Starter;
+use self::sampled::Sampled;
 use crate::batch::Batch;
 use crate::control::Control;
 use crate::error::{DataError, Result, catch_panic, panic_message};
@@ -78,6 +80,7 @@ pub(crate) struct Stage {
     pub(crate) label: String,
     /// The most rows in a call.
     pub(crate) rows_max: usize,
+    pub(crate) sampled: Sampled,
     retries: u32,
     work: Work<Arc<Pool>>,
     /// For the calls of an asynchronous function.
@@ -103,7 +106,8 @@ pub(crate) fn start(
             }
         };
         let (rows_max, retries, permits) = (spec.rows_max, spec.retries, Semaphore::new(permits));
-        Stage { label, rows_max, retries, work, permits, memory_bytes, control: control.clone() }
+        let (sampled, control) = (Sampled::default(), control.clone());
+        Stage { label, rows_max, sampled, retries, work, permits, memory_bytes, control }
     };
     let stages: Vec<_> = (1..).zip(specs).map(stage).collect();
     let pools: Vec<_> = stages.iter().filter_map(Stage::pool).cloned().collect();

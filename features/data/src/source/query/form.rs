@@ -124,12 +124,6 @@ impl Form {
         !matches!(self, Self::Sql(_) | Self::Snapshot(_))
     }
 
-    /// Whether its rows are likely to come in the same order each time.
-    pub(crate) fn states_order(&self) -> bool {
-        let Self::Sql(text) = self else { return true };
-        has_order_by(text)
-    }
-
     /// The SQL in it that the user has written.
     pub(super) fn written_sql(&self) -> String {
         match self {
@@ -299,7 +293,12 @@ impl Table<'_> {
     fn order(&self, key: &str, is_descending: bool) -> Result<String> {
         let (index, column) = (self.index_of(key)?, self.column(key));
         let by = |value: &str| format!("{value} {} nulls last", direction(is_descending));
-        if !is_ordered_text(self.schema().field(index)) {
+        let field = self.schema().field(index);
+        if field.data_type().is_floating() {
+            // DataFusion would sort -0.0 before 0.0, although the two are one key.
+            return Ok(by(&format!("{column} + 0.0")));
+        }
+        if !is_ordered_text(field) {
             return Ok(by(&column));
         }
         let Some(sample) = categories::sample(self.source, key)? else { return Ok(by(&column)) };
