@@ -7,7 +7,7 @@ import statistics
 import sys
 import time
 from collections.abc import Iterable
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Callable
@@ -100,15 +100,21 @@ def daft_rows(source: str, out: str) -> None:
 
 
 def mobula_rows(source: str, out: str) -> None:
-    rows = import_module("mobula").read_parquet(source)
-    rows.map(lambda table: with_cents(table.filter(pc.field("amount") >= 20))).write_parquet(
-        out, memory=BUDGET
-    )
+    import_module("mobula").read_parquet(source).map(large_with_cents).write_parquet(out, memory=BUDGET)
 
 
 def ray_rows(source: str, out: str) -> None:
     large = ray_data().read_parquet(source).filter(expr="amount >= 20")
     large.map_batches(with_cents, batch_format="pyarrow", batch_size=None).write_parquet(out)
+
+
+def ray_data_rows(data: Any, source: str, out: str) -> None:
+    rows = data.read_parquet(source)
+    rows.map_batches(large_with_cents, batch_format="pyarrow", batch_size=None).write_parquet(out)
+
+
+def large_with_cents(table: Any) -> Any:
+    return with_cents(table.filter(pc.field("amount") >= 20))
 
 
 def with_cents(table: Any) -> Any:
@@ -149,17 +155,23 @@ def daft_images(source: str, out: str) -> None:
 
 
 def ray_images(source: str, out: str) -> None:
-    files = ray_data().read_binary_files(source, include_paths=True)
+    ray_data_images(ray_data(), source, out, compression="none")
+
+
+def ray_data_images(data: Any, source: str, out: str, **options: str) -> None:
+    files = data.read_binary_files(source, include_paths=True)
     converted = files.map_batches(to_tensors, batch_format="pyarrow", batch_size=BATCH)
-    converted.write_parquet(out, compression="none")
+    converted.write_parquet(out, **options)
 
 
-def ray_data() -> Any:
-    ray = import_module("ray")
-    if not ray.is_initialized():
-        ray.init("local", num_cpus=CORES, include_dashboard=False, _node_ip_address="127.0.0.1")
-        ray.data.DataContext.get_current().enable_progress_bars = False
-    return ray.data
+@cache
+def ray_data(side: str = "ray") -> Any:
+    """Starts Ray or Mobula's layer for it, and returns its module `data`."""
+    package = "mobula.ray" if side == "mobula" else "ray"
+    ray, data = import_module(package), import_module(f"{package}.data")
+    ray.init("local", num_cpus=CORES, include_dashboard=False, _node_ip_address="127.0.0.1")
+    data.DataContext.get_current().enable_progress_bars = False
+    return data
 
 
 def sentence_transformers() -> Encoder:
@@ -192,9 +204,15 @@ def encode_sorted(session: Any, texts: list[list[int]]) -> Any:
     return vectors / np.linalg.norm(vectors, axis=1, keepdims=True)
 
 
+def program_of(side: str, bench: str) -> Any:
+    if bench.startswith("ray_data_"):
+        return partial(globals()[bench], ray_data(side))
+    return globals()[f"{side}_{'text' if bench in TEXT_BENCHES else bench}"]
+
+
 def warmed_up(side: str, bench: str, source: str, out: str) -> Callable[[], Any]:
     if bench != "embeddings":
-        work = globals()[f"{side}_{'text' if bench in TEXT_BENCHES else bench}"]
+        work = program_of(side, bench)
         work(source, out)
         return lambda: work(source, out)
     encode, texts = globals()[side](), Path(source, "texts.txt").read_text().splitlines()

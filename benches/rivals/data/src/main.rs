@@ -87,6 +87,8 @@ enum Bench {
     Head,
     Images,
     ImagesPython,
+    RayDataRows,
+    RayDataImages,
     IterBatches,
     Embeddings,
     JoinGroup,
@@ -119,14 +121,23 @@ impl Bench {
     /// Returns the bench whose input this one reads, and whose result it must have.
     fn job(self) -> Self {
         match self {
-            Self::RowsPython => Self::Rows,
-            Self::ImagesPython => Self::Images,
+            Self::RowsPython | Self::RayDataRows => Self::Rows,
+            Self::ImagesPython | Self::RayDataImages => Self::Images,
             _ => self,
         }
     }
 
+    /// Whether both sides run one program, which is written for Ray Data.
+    fn is_for_ray(self) -> bool {
+        matches!(self, Self::RayDataRows | Self::RayDataImages)
+    }
+
     fn is_in_python(self) -> bool {
-        matches!(self, Self::RowsPython | Self::ImagesPython | Self::Head | Self::IterBatches)
+        self.is_for_ray()
+            || matches!(
+                self,
+                Self::RowsPython | Self::ImagesPython | Self::Head | Self::IterBatches
+            )
     }
 }
 
@@ -137,9 +148,7 @@ impl Who {
             Self::Mobula => true,
             Self::Loop => matches!(bench, Bench::Rows | Bench::Images),
             Self::Daft => matches!(bench, Bench::Rows | Bench::ImagesPython),
-            Self::Ray => {
-                matches!(bench, Bench::RowsPython | Bench::ImagesPython | Bench::IterBatches)
-            }
+            Self::Ray => bench.is_in_python() && bench != Bench::Head,
             Self::Polars => bench == Bench::Rows || bench.is_text(),
             Self::Duckdb => bench.is_text(),
             Self::Dataloader => bench == Bench::IterBatches,
@@ -176,7 +185,8 @@ fn measure(cli: &Cli) -> Outcome<()> {
         let (input, output) = (folder.join(&job), tempfile::tempdir_in(&folder)?);
         succeed(script(&python, "data_inputs.py").arg(&input))?;
         let mut side = side(cli, &python, who, bench)?;
-        side.args([&name(who), &job]).args([&input, output.path()]);
+        let program = if bench.is_for_ray() { name(bench) } else { job.clone() };
+        side.args([name(who), program]).args([&input, output.path()]);
         let samples = samples_of(side)?;
         succeed(
             script(&python, "data_results.py").arg(output.path()).arg(digests.path().join(job)),
