@@ -17,6 +17,8 @@ from .tables import pa
 
 # `{"Arrow": IPC stream}` or `{"Failed": reason}`.
 Batch = dict[str, Any]
+# The largest block whose release still changes how much memory glibc keeps.
+KEPT_BYTES = 31 << 20
 
 
 def stage(method: Callable[[Any, pa.Table], Any]) -> Callable[[Any, Batch], Batch]:
@@ -48,6 +50,8 @@ class Pickled(Actor):
         logging.getLogger().setLevel(logging.WARNING)
         self.functions = [make() for make in parcel.load(path or sys.argv[1])]
         self.caller = Caller()
+        # After this block is freed, glibc keeps the memory of one batch for the next, and spares its page faults.
+        bytes(KEPT_BYTES)
 
     @stage
     def apply(self, table: pa.Table) -> Any:
