@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterable, Mapping
+from dataclasses import fields, is_dataclass
+from datetime import date, timedelta
 from enum import Enum
-from numbers import Real
+from numbers import Number, Real
 from pathlib import PurePath
 from typing import Any, Callable, NamedTuple
 
@@ -35,10 +37,12 @@ def choices(values: Iterable[Any]) -> Bounds:
     if isinstance(values, range):
         return Bounds(repr(values), lambda value: isinstance(value, int) and value in values)
     texts = set(map(_text, values))
-    text = f"[{', '.join(sorted(texts))}]"
-    if len(text) > TEXT_MAX:
-        text = f"{text[:TEXT_MAX]}... ({zlib.crc32(text.encode()):08x})"
-    return Bounds(text, lambda value: _text(value) in texts)
+    return Bounds(_cut(f"[{', '.join(sorted(texts))}]"), lambda value: _text(value) in texts)
+
+
+def described(value: Any) -> str:
+    """Returns a short text that is the same in every program that has this value."""
+    return _cut(_text(value))
 
 
 def difference(earlier: Mapping[str, str], now: Mapping[str, str]) -> str | None:
@@ -49,6 +53,10 @@ def difference(earlier: Mapping[str, str], now: Mapping[str, str]) -> str | None
     return None
 
 
+def _cut(text: str) -> str:
+    return text if len(text) <= TEXT_MAX else f"{text[:TEXT_MAX]}... ({zlib.crc32(text.encode()):08x})"
+
+
 def _text(value: Any) -> str:
     """Other objects are known only by their names or types, since their `repr` may have an address."""
     if value is None or isinstance(value, bool):
@@ -57,9 +65,20 @@ def _text(value: Any) -> str:
         return ascii(str(value))
     if isinstance(value, Real):
         return repr(float(value)).removesuffix(".0")
+    if isinstance(value, (Number, bytes, range, date, timedelta)):
+        return repr(value)
+    if isinstance(value, (set, frozenset)):
+        return f"{{{', '.join(sorted(map(_text, value)))}}}"
     if isinstance(value, (list, tuple)):
         return f"[{', '.join(map(_text, value))}]"
     if isinstance(value, dict):
         return f"{{{', '.join(sorted(f'{_text(name)}: {_text(it)}' for name, it in value.items()))}}}"
+    if is_dataclass(value) and not isinstance(value, type):
+        parts = {it.name: getattr(value, it.name, None) for it in fields(value) if it.compare}
+        return type(value).__name__ + _text(parts)
+    if type(value).__module__ == "numpy" and hasattr(value, "tobytes"):
+        if value.dtype.hasobject or value.size <= TEXT_MAX:
+            return _text(value.tolist())
+        return f"array{value.shape} ({zlib.crc32(value.tobytes()):08x})"
     name = getattr(value, "__name__", None)
     return name if isinstance(name, str) else type(value).__name__

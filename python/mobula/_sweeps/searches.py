@@ -12,7 +12,7 @@ from random import Random
 from typing import Any, Callable, Optional
 
 from .._places import CheckpointError
-from .bounds import Bounds, choices, interval
+from .bounds import Bounds, choices, described, interval
 from .trials import Trial
 
 #: The parameters of a trial and their memo, or None if the search has tried everything.
@@ -83,7 +83,7 @@ class Search(ABC):
         return {}
 
     def _constants(self) -> Mapping[Any, Any]:
-        """The parameters that all trials share, as far as they can be compared with stored ones."""
+        """The parameters that all trials share."""
         return {}
 
     def _samplers(self) -> Iterable[Any]:
@@ -103,6 +103,7 @@ class RandomSearch(Search):
             )
         self.space, self.random = space, Random(seed)
         self.grids = {name: it.values for name, it in space.items() if isinstance(it, Grid)}
+        self.places = {name: [_place(*it) for it in enumerate(values)] for name, values in self.grids.items()}
         self.combinations = math.prod(map(len, self.grids.values()))
         self.bounds = {str(name): bounds for name, it in space.items() if (bounds := _bounds_of(it))}
 
@@ -111,10 +112,9 @@ class RandomSearch(Search):
         places, rest = {}, number
         for name, values in self.grids.items():
             rest, index = divmod(rest, len(values))
-            params[name] = values[index]
-            places[name] = index, values[index] if is_plain(values[index]) else None
+            params[name], places[name] = values[index], self.places[name][index]
         # The later trials would repeat some combinations, and leave out others.
-        if memo is not None and memo != places:
+        if memo is not None and not _are_same_places(memo, places):
             remedy = "only the last grid can be extended, so use another folder for these"
             raise CheckpointError(f"the stored trial {number} belongs to other grids: {remedy}")
         return params, places
@@ -123,7 +123,8 @@ class RandomSearch(Search):
         return self.bounds
 
     def _constants(self) -> Mapping[Any, Any]:
-        return {name: it for name, it in self.space.items() if not isinstance(it, list) and is_plain(it)}
+        parts = self.space.items()
+        return {name: it for name, it in parts if not (isinstance(it, (list, range, Grid)) or callable(it))}
 
     def _samplers(self) -> Iterable[Any]:
         return filter(callable, self.space.values())
@@ -209,6 +210,18 @@ class StudySearch(Search):
         if earlier.state == states.RUNNING:
             self.study.tell(number, state=states.FAIL)
         return earlier.state in (states.COMPLETE, states.PRUNED)
+
+
+def _place(index: int, value: Any) -> tuple[Any, ...]:
+    """What a memo says about a value of a grid."""
+    return index, value if is_plain(value) else None, described(value)
+
+
+def _are_same_places(memo: Any, places: dict[Any, tuple[Any, ...]]) -> bool:
+    """The memos of 0.4.0 have no descriptions."""
+    if not isinstance(memo, dict) or memo.keys() != places.keys():
+        return False
+    return all(memo[name] in (place, place[:2]) for name, place in places.items())
 
 
 def _bounds_of(source: Any) -> Bounds | None:

@@ -19,7 +19,7 @@ from .._runtime.errors import SerializationError
 from .._runtime.notes import note
 from .._runtime.reach import own_functions
 from .._runtime.version import version_of
-from .bounds import Bounds, difference
+from .bounds import Bounds, described, difference
 from .searches import is_plain
 from .trials import Record
 
@@ -102,9 +102,12 @@ class Storage:
         """They are not refused, because one such as a path or an id may differ in each run."""
         for name, value in constants.items():
             stored = record.params[name]
-            if name not in self.noted and not (is_plain(stored) and stored == value):
+            if name in self.noted or stored is value:
+                continue
+            are_plain = is_plain(stored) and is_plain(value)
+            if (stored != value) if are_plain else (described(stored) != described(value)):
                 self.noted.add(name)
-                change = f"keep {name}={stored!r}, and only new ones get {value!r}"
+                change = f"keep {name}={stored!r:.200}, and only new ones get {value!r:.200}"
                 note(f"the trials in {self.place.name} {change}: use another folder to start afresh")
 
     def note_code(self, records: Iterable[Record]) -> None:

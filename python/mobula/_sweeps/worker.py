@@ -14,7 +14,7 @@ from typing import Any, Callable, NamedTuple
 
 from .._runtime import pickling
 from .._runtime.driver import current, status
-from .._runtime.errors import MobulaError
+from .._runtime.errors import MobulaError, SerializationError
 from .._runtime.objects import get
 from .asha import Asha
 
@@ -93,7 +93,7 @@ class Reporter:
             if math.isnan(metrics["value"]):
                 raise ValueError(f"the objective is NaN after step {self.steps + 1}")
         pickled = None if state is None else pickling.standalone(state, "the state")
-        self._unsent.append(metrics)
+        self._unsent.append(snapshot(metrics))
         self.steps += 1
         judged = self._plan.judged
         is_judged = judged.is_rung(self.steps, self.number) if isinstance(judged, Asha) else judged
@@ -141,6 +141,20 @@ def run_trial(
     if not me.steps and not plan.takes_reporter and not me._is_stopped:
         raise ValueError("the objective yielded no value")
     return Again.DRAINED if me._is_moving else (me._progress(), me._is_stopped)
+
+
+def snapshot(metrics: dict[str, Any]) -> dict[str, Any]:
+    """Returns the metrics as they are now, since the objective may go on to change them."""
+
+    def copy(value: Any) -> Any:
+        try:
+            # Unlike `deepcopy`, this also takes a tensor that has a gradient.
+            return pickle.loads(pickling.standalone(value, "a metric"))
+        except SerializationError:
+            # A reference cannot change, and anything else is refused when it is sent.
+            return value
+
+    return {name: it if type(it) in pickling.ATOMS else copy(it) for name, it in metrics.items()}
 
 
 def _claim_process(plan: Plan) -> bool:

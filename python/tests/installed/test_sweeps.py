@@ -6,9 +6,12 @@ import shutil
 import sys
 import zipfile
 from contextlib import closing, redirect_stderr
+from dataclasses import make_dataclass
 
 import mobula
+import numpy as np
 import skips
+from mobula._sweeps.searches import RandomSearch
 from mobula.sweeps import Grid, each_trial, load
 from mobula.train import CheckpointError
 
@@ -158,6 +161,29 @@ class Sweeps(WithNode):
             self.assertRaisesRegex(CheckpointError, "other grids", sweep, changed, [10, 20])
         self.assertEqual(len({tuple(trial.params.values()) for trial in sweep([1, 2], [10, 20, 30])}), 6)
 
+    def test_a_grid_is_compared_by_its_values_even_if_they_are_not_plain(self):
+        def sweep(value, folder):
+            return mobula.sweep(len, {"x": Grid([value])}, checkpoints=self.folder / folder).trials
+
+        layer = make_dataclass("Layer", ["width"])
+        kinds = [np.float64, lambda n: {"sizes": {n}}, lambda n: layer(np.full(200, n))]
+        for index, make in enumerate(kinds):
+            for _ in range(2):
+                sweep(make(1), str(index))
+            self.assertRaisesRegex(CheckpointError, "other grids", sweep, make(2), str(index))
+        earlier_memo = {"x": (0, None)}
+        self.assertEqual(RandomSearch({"x": Grid([{}])}, 0).ask(0, earlier_memo)[0], {"x": {}})
+
+    def test_a_report_has_its_metrics_as_they_were(self):
+        def objective(me, params):
+            seen = []
+            for step in range(2):
+                seen.append(step)
+                me.report(step, seen=seen, data=mobula.put(step))
+
+        reports = mobula.sweep(objective, {}, trials=1).best.reports
+        self.assertEqual([(it["seen"], mobula.get(it["data"])) for it in reports], [([0], 0), ([0, 1], 1)])
+
     def test_a_sweep_continues_only_with_the_bounds_of_its_stored_trials(self):
         def sweep(trials=2, **changes):
             space = {"rate": mobula.uniform(1, 2), "kind": ["a", "b"], "size": range(4), "epochs": 3}
@@ -178,6 +204,8 @@ class Sweeps(WithNode):
         self.assertNotIn("keep", self.notes.getvalue())
         self.assertEqual([trial.params["epochs"] for trial in sweep(4, epochs=5)], [3, 3, 3, 5])
         self.assertEqual(self.notes.getvalue().count("keep epochs=3, and only new ones get 5"), 1)
+        sweep(4, epochs=np.int64(3))
+        self.assertRegex(self.notes.getvalue(), "keep epochs=5, and only new ones get .*3")
 
     def test_a_sweep_says_if_its_stored_trials_come_from_other_code(self):
         source = "def loss(x): return x + 1\ndef objective(p): return run and loss(p['x'])\n"
