@@ -15,6 +15,7 @@ from pathlib import Path
 from random import Random
 
 import mobula.ray as ray
+import numpy as np
 import skips
 from mobula.ray import air, train, tune
 from mobula.ray.air import session
@@ -158,8 +159,8 @@ class Tune(WithNode):
             "run_config": tune.RunConfig(storage_path=self.folder),
         }
         with redirect_stderr(io.StringIO()) as notes:
-            first = tune.Tuner(lambda config: config, param_space={"scale": 1}, **settings).fit()
-            self.assertEqual(restored(scale=100)[0].config, {"scale": 1})
+            first = tune.Tuner(lambda config: config, param_space={"scale": np.int8(1)}, **settings).fit()
+            self.assertEqual(restored(scale=np.int8(100))[0].config, {"scale": 1})
         self.assertRegex(notes.getvalue(), "(?s)'epoch' of `time_attr`.*earlier values of scale")
         self.assertRaisesRegex(ValueError, "stored one in more", restored, scale=1, more=2)
 
@@ -171,8 +172,20 @@ class Tune(WithNode):
             return tune.Tuner.restore(first.experiment_path, len, param_space=space(high)).fit()
 
         first = self.fit(lambda config: 1, space(1))
-        self.assertRaisesRegex(ValueError, "has drawn model/0/rate from", restored, 2)
+        self.assertRaisesRegex(ValueError, "has drawn model from .*rate", restored, 2)
         self.assertEqual(restored(1.0)[0].config["model"], first[0].config["model"])
+
+    def test_a_resumed_run_takes_the_options_that_it_is_given_and_keeps_the_others(self):
+        def run(**options):
+            place = {"name": "resumed", "storage_path": self.folder, "resume": "AUTO"}
+            return tune.run(lambda it: it, config={"x": tune.grid_search([1, 2])}, **place, **options)
+
+        first = run(metric="x", mode="min")
+        second = run(mode="max", num_samples=2)
+        self.assertEqual((second.best_config, len(second.trials)), ({"x": 2}, 4))
+        self.assertEqual(second.trials[0].metrics, first.trials[0].metrics)
+        self.assertRaisesRegex(ValueError, "BasicVariantGenerator", run, search_alg=Doubling())
+        self.assertEqual((len((last := run()).trials), last.best_config), (4, {"x": 2}))
 
     def test_an_experiment_of_version_1_is_restored(self):
         shutil.copytree(REPOSITORY / "python/tests/fixtures/tune-1", self.folder / "moved")

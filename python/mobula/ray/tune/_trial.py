@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ..._sweeps.worker import Reporter, Stopped
+from ..._sweeps.worker import Reporter, Stopped, snapshot
 from .._program import Context, enter
 from ..train import Checkpoint, CheckpointConfig, RunConfig, _session
 from ._folder import FINAL_CHECKPOINT, Folder
@@ -130,7 +130,7 @@ class _Session:
             "done": False,
             "timestamp": int(time.time()),
             "training_iteration": self.me.steps + 1,
-            **metrics,
+            **snapshot(metrics),
             "checkpoint_dir_name": checkpoint and os.path.basename(checkpoint.path),
             "trial_id": self.context.get_trial_id(),
             "time_this_iter_s": self.reported_at - began,

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import fields
+from dataclasses import fields, replace
 from types import SimpleNamespace
 from typing import Any
 
 from .._missing import getattr_of, refuse
-from ..train import Checkpoint, CheckpointConfig, FailureConfig, RunConfig
+from ..train import Checkpoint, RunConfig
 from ._metrics import Goal
 from ._trainables import with_resources
 from .error import TuneError
@@ -38,18 +38,12 @@ def run(
 ) -> ExperimentAnalysis:
     """Runs a `Tuner`. The `options` are the fields of `TuneConfig`, `RunConfig` and the classes in that.
 
-    `resume=True` continues the experiment with this `name`, and `"AUTO"` does so if there is one. Raises
+    `resume=True` continues the experiment with this `name`, and `"AUTO"` does so if there is one. The
+    options that are given then replace the stored ones, but the kind of searcher cannot change. Raises
     `TuneError` after all trials if some have failed, unless `raise_on_failed_trial` is false.
     """
-
-    def take(kind: type) -> Any:
-        return kind(**{it.name: options.pop(it.name) for it in fields(kind) if it.name in options})
-
     options = _with_present_names(options)
-    for name, kind in ("failure_config", FailureConfig), ("checkpoint_config", CheckpointConfig):
-        options[name] = options.get(name) or take(kind)
-    tune_config, run_config = take(TuneConfig), take(RunConfig)
-    refuse("tune.run", options)
+    tune_config, run_config = _updated(TuneConfig(), RunConfig(), options)
     trainable = run_or_experiment
     if resources_per_trial is not None:
         trainable = with_resources(trainable, resources_per_trial)
@@ -57,12 +51,27 @@ def run(
         raise NotImplementedError('`resume` is True or "AUTO", and needs a `name`; `Tuner.restore` has more')
     if resume is True or (resume and Tuner.can_restore(run_config._folder(""))):
         tuner = Tuner.restore(run_config._folder(""), trainable, param_space=config)
+        tuner._change(*_updated(tuner._config, tuner._run_config, options))
     else:
         tuner = Tuner(trainable, param_space=config, tune_config=tune_config, run_config=run_config)
     grid = tuner.fit()
     if grid.errors and raise_on_failed_trial:
         raise TuneError(f"{grid.num_errors} of {len(grid)} trials failed") from grid.errors[0]
     return ExperimentAnalysis(grid)
+
+
+def _updated(config: TuneConfig, run: RunConfig, options: dict[str, Any]) -> tuple[TuneConfig, RunConfig]:
+    """Returns the settings with each option in the class that has it, and refuses any other."""
+    rest = dict(options)
+
+    def take(settings: Any) -> Any:
+        return replace(settings, **{it.name: rest.pop(it.name) for it in fields(settings) if it.name in rest})
+
+    for name in "failure_config", "checkpoint_config":
+        rest[name] = take(rest.get(name) or getattr(run, name))
+    updated = take(config), take(run)
+    refuse("tune.run", rest)
+    return updated
 
 
 def _with_present_names(options: dict[str, Any]) -> dict[str, Any]:

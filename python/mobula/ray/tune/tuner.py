@@ -11,6 +11,8 @@ from typing import Any
 
 from ..._runtime.notes import note
 from ..._sweeps.bounds import difference
+from ..._sweeps.searches import is_plain
+from ..._sweeps.storage import pickled_if_possible
 from ...sweeps import Failed, load
 from .._missing import getattr_of, refuse
 from ..train import RunConfig
@@ -20,6 +22,7 @@ from ._experiment import Experiment
 from ._folder import SETTINGS, Folder
 from ._trainables import Wrapped
 from .result_grid import ResultGrid
+from .search import BasicVariantGenerator, ConcurrencyLimiter
 from .search._spaces import Path, bounds, constants, filled, name_of
 
 __getattr__ = getattr_of(__name__)
@@ -68,6 +71,8 @@ class Tuner:
             raise TypeError(f"`param_space` must be a dictionary, not {type(param_space).__name__}")
         self._folder: Folder | None = None
         self._failed: Failed = "keep"
+        #: Whether the folder has other settings than this tuner.
+        self._is_changed = False
 
     @classmethod
     def can_restore(cls, path: str | os.PathLike[str]) -> bool:
@@ -118,12 +123,16 @@ class Tuner:
         name = self._trainable.name
         folder = self._folder or Folder(self._run_config._folder(name), os.urandom(4).hex(), name, _seed())
         experiment = Experiment(self._trainable, self._space, self._config, self._run_config, folder)
+        settings = {"tune_config": self._config, "run_config": self._run_config}
         if self._folder is None:
-            settings = {"tune_config": self._config, "run_config": self._run_config}
             # These two can be stored even if the space cannot.
             parts = {"constants": dict(constants(self._space)), "bounds": dict(bounds(self._space))}
             folder.write({**settings, "param_space": self._space, **parts})
             self._folder = folder
+        elif self._is_changed:
+            # Settings that cannot be stored leave the earlier ones in place.
+            storable = {name: it for name, it in settings.items() if pickled_if_possible(it)}
+            folder.write({**Folder.read(folder.path)[1], **storable})
         return ResultGrid(experiment.run(self._failed), self._space, folder, self._config)
 
     def get_results(self) -> ResultGrid:
@@ -132,11 +141,26 @@ class Tuner:
             raise RuntimeError("there are no results yet: call `fit`, or use `Tuner.restore`")
         return ResultGrid(load(self._folder.sweep_path), self._space, self._folder, self._config)
 
+    def _change(self, config: TuneConfig, run_config: RunConfig) -> None:
+        """Replaces the settings of a restored experiment, whose trials no other searcher could repeat."""
+        if (earlier := _searcher_of(self._config.search_alg)) != _searcher_of(config.search_alg):
+            raise ValueError(f"the experiment has begun with a `{earlier}`: keep it, or use another `name`")
+        self._config, self._run_config, self._is_changed = config, run_config, True
+
+
+def _searcher_of(search_alg: Any) -> str:
+    if isinstance(search_alg, ConcurrencyLimiter):
+        return _searcher_of(search_alg.searcher)
+    return type(search_alg or BasicVariantGenerator()).__name__
+
 
 def _with_constants(space: dict[str, Any], earlier: dict[Path, Any] | None) -> Any:
     """The stored trials have run with the earlier constants, and their results must say so."""
-    given = dict(constants(space))
-    if earlier is None or earlier == given:
+    if earlier is None:
+        return space
+    # The folders of 0.4.0 have only the plain ones.
+    given = {path: it for path, it in constants(space) if is_plain(it) or path in earlier}
+    if earlier == given:
         return space
     if paths := earlier.keys() ^ given.keys():
         names = ", ".join(sorted(map(name_of, paths)))

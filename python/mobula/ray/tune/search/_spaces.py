@@ -6,6 +6,7 @@ import copy
 import inspect
 from collections.abc import Iterator, Mapping
 from dataclasses import fields
+from numbers import Real
 from random import Random
 from typing import Any
 
@@ -33,20 +34,19 @@ def variables(space: Any, path: Path = ()) -> Iterator[tuple[Path, Domain | Grid
 
 
 def constants(space: Mapping[Any, Any], path: Path = ()) -> Iterator[tuple[Path, Any]]:
-    """Yields the plain values of a space, such as numbers and texts."""
+    """Yields the plain values of a space, such as numbers and texts, and the numbers of numpy."""
     for name, part in space.items():
-        if is_plain(part):
+        if is_plain(part) or (isinstance(part, Real) and part == part):
             yield (*path, name), part
         elif isinstance(part, dict) and list(part) != ["grid_search"]:
             yield from constants(part, (*path, name))
 
 
-def bounds(space: Any, path: Path = ()) -> Iterator[tuple[str, str]]:
+def bounds(space: Any) -> Iterator[tuple[str, str]]:
     """Yields the name and a description of each distribution. A sweep compares the grids itself."""
-    for inner, domain in variables(space, path):
+    for inner, domain in variables(space):
         if isinstance(domain, Categorical):
             yield name_of(inner), choices(domain.categories).text
-            yield from bounds(domain.categories, inner)
         elif isinstance(domain, (_Number, Normal)):
             numbers = [getattr(domain, field.name) for field in fields(domain)]
             yield name_of(inner), type(domain).__name__ + choices([numbers]).text[1:-1]
