@@ -183,15 +183,17 @@ def read_lance(
 def from_arrow(table: Any) -> Pipeline:
     """Reads a pyarrow table, or anything with Arrow's stream protocol, such as a data frame of Polars."""
     from ._data.tables import pa
+    from ._data.values import detached
 
-    return Pipeline({"Arrow": Attached(table if isinstance(table, pa.Table) else pa.table(table))})
+    return Pipeline({"Arrow": Attached(table if isinstance(table, pa.Table) else pa.table(detached(table)))})
 
 
 def from_pandas(frame: Any) -> Pipeline:
-    """Reads a data frame. An index other than the row numbers becomes a column."""
+    """Reads a data frame as it is now. An index other than the row numbers becomes a column."""
     from ._data.tables import pa
+    from ._data.values import detached
 
-    return from_arrow(pa.Table.from_pandas(frame))
+    return from_arrow(pa.Table.from_pandas(detached(frame)))
 
 
 def from_items(items: Iterable[Any]) -> Pipeline:

@@ -14,13 +14,13 @@ EXACT_MAX = 1 << 53
 
 
 def to_pandas(table: pa.Table) -> Any:
-    """pyarrow makes floats of integers that have nulls. Those that this would round get a nullable type."""
+    """Integers that floats would round get a nullable type, or are objects inside of lists and structs."""
     frame = table.to_pandas()
     for name, column in zip(table.column_names, table.columns):
-        if column.type in (pa.int64(), pa.uint64()) and column.null_count and name in frame:
-            if frame[name].dtype.kind == "f" and (frame[name].abs() >= EXACT_MAX).any():
-                exact = column.to_pandas(integer_object_nulls=True)
-                frame[name] = exact.astype("Int64" if column.type == pa.int64() else "UInt64").array
+        if name in frame and _would_round(column) and frame[name].dtype in (float, object):
+            exact = column.to_pandas(integer_object_nulls=True)
+            kind = {pa.int64(): "Int64", pa.uint64(): "UInt64"}.get(column.type, "object")
+            frame[name] = exact.astype(kind).array
     return frame
 
 
@@ -66,9 +66,25 @@ def _as_numpy(field: pa.Field, column: pa.ChunkedArray) -> Any:
     # With nulls, numpy would turn integers into floats.
     if pa.types.is_integer(field.type) and array.null_count:
         return numpy.array(array.to_pylist(), dtype=object)
+    if _would_round(array):
+        return numpy.fromiter(array.to_pylist(), object, len(array))
     return (array.dictionary_decode() if pa.types.is_dictionary(field.type) else array).to_numpy(
         zero_copy_only=False
     )
+
+
+def _would_round(values: pa.Array | pa.ChunkedArray) -> bool:
+    """pyarrow makes floats of integers that have nulls, at any depth."""
+    if isinstance(values, pa.ChunkedArray) and pa.types.is_nested(values.type):
+        values = _joined(values)
+    if pa.types.is_struct(values.type):
+        return any(map(_would_round, values.flatten()))
+    if is_list(values.type):
+        return _would_round(values.flatten())
+    if values.type not in (pa.int64(), pa.uint64()) or values.null_count in (0, len(values)):
+        return False
+    numbers = values.drop_null().to_numpy()
+    return bool(numbers.max() > EXACT_MAX or int(numbers.min()) < -EXACT_MAX)
 
 
 def _stacked(field: pa.Field, array: pa.Array) -> Any:

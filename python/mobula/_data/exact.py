@@ -74,16 +74,17 @@ def _convert_alike(values: Sequence[Any], kind: pa.DataType) -> pa.Array:
         return pa.array(values, kind)
     if pa.types.is_temporal(kind) and isinstance(values[0], (int, float)):
         return pa.array(_convert_alike(values, pa.int64()).to_pylist(), kind)
-    return cast(pa.array(values, _with_nanoseconds(values)), kind)
+    return cast(inferred(values), kind)
 
 
-def _with_nanoseconds(values: Sequence[Any]) -> pa.DataType | None:
+def inferred(values: Sequence[Any]) -> pa.Array:
     """The times of pandas can have nanoseconds, which pyarrow drops unless it is given their type."""
-    if hasattr(values[0], "to_datetime64") and any(it.nanosecond for it in values):
-        return pa.timestamp("ns", pa.array(values[:1]).type.tz)
-    if hasattr(values[0], "to_timedelta64") and any(it.nanoseconds for it in values):
-        return pa.duration("ns")
-    return None
+    array = pa.array(values)
+    if pa.types.is_timestamp(array.type) and any(getattr(it, "nanosecond", 0) for it in values):
+        return pa.array(values, pa.timestamp("ns", array.type.tz))
+    if pa.types.is_duration(array.type) and any(getattr(it, "nanoseconds", 0) for it in values):
+        return pa.array(values, pa.duration("ns"))
+    return array
 
 
 def _lists(values: Sequence[Any], kind: pa.DataType) -> pa.Array:

@@ -47,6 +47,16 @@ class Report:
     def __str__(self) -> str:
         return self.text
 
+    def _warn(self) -> None:
+        """Passes on what it has to say, for a caller that does not return it."""
+        notes = list(self.notes)
+        if self.files_left_out:
+            notes.append(f"files that are left out: {self.files_left_out:,}, such as {self.left_out[0]}")
+        if self.bad_rows:
+            notes.append(f"rows that were skipped: {self.bad_rows:,}; see {self.bad_folder}")
+        for note in notes:
+            warnings.warn(note, PipelineWarning, stacklevel=_depth_outside())
+
 
 @dataclass(frozen=True)
 class Pipeline(Combining):
@@ -146,14 +156,7 @@ class Pipeline(Combining):
         if "partition_by" in options:
             raise TypeError("`materialize` keeps the order of the rows, so it takes no `partition_by`")
         place = KeptFolder() if folder is None else os.path.expanduser(folder)
-        report = self.write_parquet(place, **{"bad_rows_max": 0, **options})
-        notes = list(report.notes)
-        if report.files_left_out:
-            notes.append(f"files that are left out: {report.files_left_out:,}, such as {report.left_out[0]}")
-        if report.bad_rows:
-            notes.append(f"rows that were skipped: {report.bad_rows:,}; see {report.bad_folder}")
-        for note in notes:
-            warnings.warn(note, PipelineWarning, stacklevel=_depth_outside())
+        self.write_parquet(place, **{"bad_rows_max": 0, **options})._warn()
         return Pipeline({"Files": {"format": "Parquet", "path": place, "keep_text": []}})
 
     def write_parquet(

@@ -46,11 +46,11 @@ class RowWise:
         """Returns the list of rows that each row has become, or its exception."""
 
         def plain(index: int) -> list[Any]:
-            row = _Row(self.kind, given, index)
+            row = Row(self.kind, given, index)
             return row.results(self.function(dict(row.lent)))
 
         async def awaited(index: int) -> list[Any]:
-            row = _Row(self.kind, given, index)
+            row = Row(self.kind, given, index)
             result = self.function(dict(row.lent))
             if not inspect.isasyncgen(result):
                 return row.results(await result)
@@ -96,7 +96,7 @@ class Typed:
         return as_table(self.caller.call(self.function, table), self.schema)
 
 
-class _Row:
+class Row:
     """One attempt at a row. The function can change neither the input nor the rows that it has given back."""
 
     def __init__(self, kind: str, columns: dict[str, list[Any]], index: int) -> None:

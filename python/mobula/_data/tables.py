@@ -117,7 +117,7 @@ def as_array(values: Any) -> Any:
     values = as_numpy(values)
     if isinstance(values, (list, tuple)):
         rows = [as_numpy(row) for row in values] if "torch" in sys.modules else values
-        return nested(rows) if any(getattr(row, "ndim", 0) > 1 for row in rows) else pa.array(rows)
+        return nested(rows) if any(getattr(row, "ndim", 0) > 1 for row in rows) else exact.inferred(rows)
     if getattr(values, "ndim", 1) < 2:
         return pa.array(values)
     flat, shape = pa.array(values.reshape(-1)), values.shape[1:]

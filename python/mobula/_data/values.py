@@ -28,6 +28,13 @@ def copied(value: Any) -> Any:
     return (tuple if isinstance(value, tuple) else list)(map(copied, value))
 
 
+def detached(batch: Any) -> Any:
+    """Copies a data frame of pandas or a dictionary of columns, whose memory Arrow would share."""
+    pandas = sys.modules.get("pandas")
+    is_frame = pandas is not None and isinstance(batch, pandas.DataFrame)
+    return copied(batch) if is_frame or isinstance(batch, Mapping) else batch
+
+
 def as_numpy(values: Any) -> Any:
     torch = sys.modules.get("torch")
     if torch is None or not isinstance(values, torch.Tensor):

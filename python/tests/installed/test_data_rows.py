@@ -55,6 +55,12 @@ class Reading(TestCase):
         total = mobula.sql("select count(n) as n from t", t=mobula.from_pandas(frame).limit(1))
         self.assertEqual(total.head().to_pylist(), [{"n": 1}])
 
+    def test_a_data_frame_is_read_as_it_was_at_the_handover(self):
+        frame, array = pd.DataFrame({"v": [1]}), np.ones(1, int)
+        sources = mobula.from_pandas(frame), mobula.from_arrow(frame), mobula.from_arrow({"v": array})
+        frame.loc[0, "v"] = array[0] = 9
+        self.assertEqual([it.to_arrow().to_pylist() for it in sources], [[{"v": 1}]] * 3)
+
     def test_training_continues_from_a_batch(self):
         images = numbers(50).map_rows(lambda row: {**row, "image": np.full((2, 3), row["id"], "float32")})
         mine = images.shuffle(seed=1).shard(1, 2)
