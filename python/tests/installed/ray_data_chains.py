@@ -7,10 +7,17 @@ import random
 import sys
 from pathlib import Path
 
+import pyarrow as pa
 from mobula.ray import data
 from mobula.ray.data.aggregate import Count, Max, Sum
 
 NAMES = ["ant", "bee", "Zoë", "it's", None]
+BIG = 2**60 + 1
+PASSES = {
+    "map": lambda it: it.map(lambda row: row),
+    "numpy": lambda it: it.map_batches(lambda batch: batch),
+    "pandas": lambda it: it.map_batches(lambda frame: frame, batch_format="pandas"),
+}
 JOINS = {"inner": "inner", "left_outer": "left", "right_outer": "right", "full_outer": "outer"}
 
 
@@ -24,6 +31,32 @@ class Scale:
 
 def centred(frame):
     return frame.assign(v=frame.v - frame.v.min())
+
+
+def repeated(frame):
+    """Yields the same frame twice, and changes it in between."""
+    frame = frame.copy()
+    for _ in range(2):
+        yield frame
+        frame.loc[:, "v"] += 1
+
+
+def hidden(table):
+    """Moves `v` into values that conversions to Python, numpy or pandas could change."""
+    values = [None if it % 7 == 0 else BIG + it for it in table["v"].to_pylist()]
+    times = pa.array([BIG + it for it in table["v"].to_pylist()], pa.timestamp("ns", "Asia/Tokyo"))
+    return table.append_column("big", pa.array(values, pa.int64())).append_column("time", times)
+
+
+def recovered(table):
+    assert table["time"].type.tz == "Asia/Tokyo"
+    times = table["time"].cast(pa.int64()).to_pylist()
+    values = [2 * (big or time) - time - BIG for big, time in zip(table["big"].to_pylist(), times)]
+    return table.select(["k", "s"]).append_column("v", pa.array(values))
+
+
+def halved(row):
+    return {**row, "half": None if row["v"] % 3 == 0 else row["v"] / 2}
 
 
 def draw_rows(draw, count):
@@ -50,7 +83,7 @@ def source(draw, folder):
     """Files that exist already are kept, so that a second program has the same input."""
     rows, kind = (
         draw_rows(draw, draw.choice([0, 1, 40, 40, 40, 1500])),
-        draw.choice(["items", "frames", "files"]),
+        draw.choice(["items", "frames", "files", "partitions"]),
     )
     frames = [frame_of(rows[:15]), frame_of(rows[15:])]
     if kind == "files":
@@ -59,14 +92,27 @@ def source(draw, folder):
             if not path.exists():
                 frame.to_parquet(path)
         dataset = data.read_parquet(paths)
+    elif kind == "partitions":
+        rows.sort(key=lambda row: row["k"])
+        paths = [folder / "input" / f"k={k}" for k in sorted({row["k"] for row in rows} or [0])]
+        for path in paths:
+            if not path.exists():
+                path.mkdir(parents=True)
+                own = [row for row in rows if path.name == f"k={row['k']}"]
+                frame_of(own).drop(columns="k").to_parquet(path / "a.parquet")
+        dataset = data.read_parquet(paths, columns=["k", "s", "v"])
     else:
         dataset = data.from_items(rows) if kind == "items" else data.from_pandas(frames)
+        frames[0].loc[:, "v"] += 1
     return f"{len(rows)} rows of {kind}", dataset, frame_of(rows)
 
 
 def joins(draw):
     rows = [{"key": draw.randrange(2, 7), "v": draw.randrange(9)} for _ in range(draw.choice([1, 4]))]
     right = frame_of([{"k": it["key"], "v": it["v"]} for it in rows]).drop(columns="s")
+    if draw.random() < 0.5:
+        # This column has the name of the left key.
+        rows = [{**it, "k": -1} for it in rows]
     other = data.from_items(rows).map(lambda row: row) if draw.random() < 0.5 else data.from_items(rows)
     kind, is_semi = draw.choice(list(JOINS)), draw.random() < 0.5
 
@@ -93,6 +139,7 @@ def steps(draw):
     """Each call on a dataset, and the same on a data frame. All keep the columns `k`, `s` and `v`."""
     count, bound, down = draw.choice([0, 3, 11, 30, 999]), draw.choice([0, 50, 90, 200]), draw.random() < 0.5
     key, extra = draw.choice("ksv"), draw_rows(draw, draw.choice([0, 5]))
+    passage = draw.choice(list(PASSES))
     total = [Sum("v", alias_name="v"), Max("k", alias_name="k")]
     return {
         **joins(draw),
@@ -111,6 +158,27 @@ def steps(draw):
                 it.add_column("w", lambda it: it.v + it.k).drop_columns("v").rename_columns({"w": "v"})
             ),
             lambda it: it.assign(v=it.v + it.k),
+        ),
+        f"through {passage}": (
+            lambda it: PASSES[passage](it.map_batches(hidden, batch_format="pyarrow")).map_batches(
+                recovered, batch_format="pyarrow"
+            ),
+            lambda it: it,
+        ),
+        f"sort NaN {down}": (
+            lambda it: (
+                it.map(halved)
+                .map_batches(lambda batch: {**batch, "half": batch["half"].astype(float) + 1})
+                .sort("half", descending=down)
+                .drop_columns("half")
+            ),
+            lambda it: it.sort_values(
+                "v", key=lambda v: v.where(v % 3 != 0), ascending=not down, kind="stable"
+            ),
+        ),
+        "generator": (
+            lambda it: it.repartition(1).map_batches(repeated, batch_format="pandas"),
+            lambda it: appended(it, it.assign(v=it.v + 1)),
         ),
         "repartition": (lambda it: it.repartition(1).map_batches(centred, batch_format="pandas"), centred),
         "map_groups": (

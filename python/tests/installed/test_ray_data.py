@@ -1,5 +1,6 @@
 """`ray.data`. `MOBULA_CHAINS` sets the seeds of the generated chains of calls, as in `500` or `100:200`."""
 
+import decimal
 import os
 import random
 import subprocess
@@ -10,9 +11,10 @@ from pathlib import Path
 import cloudpickle
 import numpy as np
 import pandas as pd
+import pyarrow as pa
 import pyarrow.parquet as pq
 import ray_data_chains
-from mobula.data import PipelineError
+from mobula.data import PipelineError, PipelineWarning
 from mobula.ray import data
 from mobula.ray.data.aggregate import Count, Std
 from PIL import Image
@@ -94,12 +96,81 @@ class Datasets(TestCase):
     def test_a_join_has_the_columns_that_it_has_in_ray(self):
         left = data.from_items([{"id": 1, "v": "a"}, {"id": 2, "v": "b"}])
         right = data.from_items([{"key": 2, "v": "c"}, {"key": 3, "v": "d"}])
-        both = left.join(right, "full_outer", right_on=("key",), left_suffix="_l")
-        self.assertEqual(both.to_pandas().columns.tolist(), ["id", "v_l", "v"])
-        self.assertEqual([it["id"] for it in both.take()], [1, 2, 3])
+        orders = data.from_items([{"id": 7, "customer": 2}])
+        ordered = left.join(orders, "inner", right_on=("customer",), right_suffix="_o")
+        self.assertEqual(ordered.take(), [{"id": 2, "v": "b", "id_o": 7}])
+        ordered = orders.join(
+            left.limit(1), "right_outer", on=("customer",), right_on=("id",), left_suffix="_o"
+        )
+        self.assertEqual(ordered.take(), [{"id": 1, "v": "a", "id_o": None}])
+        both = left.join(right, "full_outer", right_on=("key",), left_suffix="_l").to_pandas()
+        self.assertEqual((both.columns.tolist(), both.id.tolist()), (["id", "v_l", "v"], [1, 2, 3]))
         self.assertEqual(left.join(right, "right_anti", right_on=("key",)).take(), [{"key": 3, "v": "d"}])
         self.assertRaisesRegex(PipelineError, "left_suffix", left.join(left, "inner").take)
         self.assertRaisesRegex(PipelineError, "key", left.join(left, "inner", on=("key",)).take)
+
+    def test_columns_that_pass_through_functions_keep_their_values(self):
+        big = [2**60 + 1, None, 3]
+        columns = {
+            "big": big,
+            "small": [1, None, 3],
+            "float": [0.5, None, float("inf")],
+            "time": pa.array(big, pa.timestamp("ns", "Asia/Tokyo")),
+            "span": pa.array(big, pa.duration("ns")),
+            "money": pa.array([decimal.Decimal("1.5"), None, 2], pa.decimal128(9, 2)),
+            "lists": [big, None, []],
+            "struct": [{"id": it} for it in big],
+            "map": pa.array([[("a", 1)], None, []], pa.map_(pa.string(), pa.int8())),
+        }
+        rows = data.from_arrow(table := pa.table(columns))
+        for passage in ray_data_chains.PASSES.values():
+            rows = passage(rows)
+        self.assertEqual(rows.take_batch(batch_format="pyarrow").to_pydict(), table.to_pydict())
+        frame = data.from_arrow(table).to_pandas()
+        self.assertEqual(
+            [int(it) for it in (frame.big[0], frame.lists[0][0], frame.struct[0]["id"])], big[:1] * 3
+        )
+        self.assertEqual(frame.small.dtype, float)
+
+        def change(batch):
+            batch["float"][0], batch["struct"][0]["id"] = 7, batch["struct"][0]["id"] + 1
+            return {"float": batch["float"], "struct": batch["struct"], "time": batch["time"] + 1}
+
+        moved = data.from_arrow(table).repartition(1).map_batches(change)
+        first = moved.map(lambda row: {**row, "copy": row["time"]}).sort("float", descending=True).take()[1]
+        time = pd.Timestamp(2**60 + 2, tz="Asia/Tokyo")
+        self.assertEqual(first, {"float": 7, "struct": {"id": 2**60 + 2}, "time": time, "copy": time})
+
+    def test_values_are_taken_as_they_are_at_the_handover(self):
+        frame, array, row = pd.DataFrame({"v": [1]}), np.ones(1, int), {}
+        datasets = [
+            data.from_pandas(frame),
+            data.from_numpy(array),
+            data.from_items(row.update(v=it) or row for it in (1, 2)).limit(1),
+        ]
+        frame.loc[0, "v"] = array[0] = 9
+        self.assertEqual([list(it.take()[0].values()) for it in datasets], [[1]] * 3)
+        twice = datasets[0].map_batches(ray_data_chains.repeated, batch_format="pandas")
+        self.assertEqual([it["v"] for it in twice.take()], [1, 2])
+
+    def test_a_path_states_columns_and_holds_in_any_directory(self):
+        for name in "year=2023/kind=007", "year=2024/kind=7":
+            (self.folder / name).mkdir(parents=True)
+            (self.folder / name / "a.csv").write_text("v\n1\n")
+        self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(self.folder)
+        rows = data.read_csv(["year=2024/kind=7/a.csv", "year=2023/kind=007"])
+        os.chdir("year=2023")
+        self.assertEqual(
+            rows.take(), [{"v": 1, "year": 2024, "kind": "7"}, {"v": 1, "year": 2023, "kind": "007"}]
+        )
+
+    def test_a_file_that_is_left_out_is_reported(self):
+        for name in "a.csv", "a.csv.1":
+            (self.folder / name).write_text("v\n1\n")
+        rows = data.read_csv([self.folder] * 2)
+        self.assertWarnsRegex(PipelineWarning, "a.csv.1", rows.count)
+        self.assertWarnsRegex(PipelineWarning, "a.csv.1", rows.write_json, self.folder / "out")
 
     def test_a_dataset_without_rows_adds_no_columns_to_a_union(self):
         emptied = data.range(1).filter(lambda row: False).map(lambda row: {"n": 1})
@@ -131,6 +202,9 @@ class Datasets(TestCase):
 
     def test_each_write_adds_files_and_a_failed_one_changes_nothing(self):
         rows = data.from_items([{"n": 1, "text": "=1+1"}, {"n": 2, "text": "b"}])
+        with self.assertRaisesRegex(PipelineError, "ZeroDivisionError"):
+            rows.map(lambda row: 1 // 0).write_parquet(self.folder / "out", mode="ignore")
+        self.assertFalse((self.folder / "out").exists())
         for mode in "append", "overwrite", "append":
             rows.write_parquet(self.folder / "out", mode=mode)
         with self.assertRaisesRegex(PipelineError, "ZeroDivisionError"):

@@ -7,19 +7,30 @@ because the next row may have another one. A `Path` is a struct too.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Callable
 
 import numpy
 
 from ..._data import arrays
+from ..._data.exact import is_list
+from ..._data.rows import Row
 from ..._data.tables import as_column, columns_of, pa
-from ..._data.values import as_numpy
+from ..._data.values import as_numpy, copied
 
 VECTOR_ITEM = "ndarray"
 TENSOR_FIELDS = ["tensor_data", "tensor_shape"]
 PATH = pa.struct({"pathlib_path": pa.string()})
+# The types that come back from a batch with all their values.
+SAFE_KINDS = (
+    pa.types.is_string,
+    pa.types.is_large_string,
+    pa.types.is_binary,
+    pa.types.is_large_binary,
+    pa.types.is_boolean,
+    pa.types.is_dictionary,
+)
 BATCH_FORMATS = ("default", "numpy", "pandas", "pyarrow")
 
 
@@ -33,13 +44,30 @@ def rows_of(table: pa.Table) -> list[dict[str, Any]]:
     return [dict(zip(table.column_names, values)) for values in zip(*columns)]
 
 
+def mapped_rows(table: pa.Table, function: Callable[[dict[str, Any]], Iterable[Any]]) -> pa.Table:
+    """Returns the rows that each row becomes. A column that has only passed through keeps its data."""
+    given = {name: _values_of(column) for name, column in zip(table.column_names, table.columns)}
+    rows, origins = [], []
+    for index in range(len(table)):
+        row = Row("map", given, index)
+        for result in function(dict(row.lent)):
+            rows.append(row.taken(result) if isinstance(result, Mapping) and result else result)
+            origins.append(index)
+
+    def column(name: str, values: list[Any]) -> Any:
+        has_passed = name in given and all(it is given[name][at] for it, at in zip(values, origins))
+        return table[name].take(origins) if has_passed else _column_of(name, values)
+
+    return pa.table({name: column(name, values) for name, values in columns_of(rows).items()})
+
+
 def batch_of(table: pa.Table, batch_format: str | None) -> Any:
     if batch_format in ("pyarrow", None):
         return table
     has_objects = {field.name for field in table.schema if _has_objects(field.type)}
     plain = table.drop_columns(list(has_objects))
     if batch_format == "pandas":
-        frame = plain.replace_schema_metadata().to_pandas()
+        frame = arrays.to_pandas(plain.replace_schema_metadata())
         for name in has_objects:
             frame[name] = _objects(_values_of(table[name]))
         return frame[table.column_names]
@@ -51,15 +79,16 @@ def table_of_rows(rows: Sequence[Any]) -> pa.Table:
     return pa.table({name: _column_of(name, values) for name, values in columns_of(rows).items()})
 
 
-def table_of_batch(batch: Any) -> pa.Table:
+def table_of_batch(batch: Any, given: pa.Table | None = None) -> pa.Table:
+    """Takes a batch as it is now. The columns that have only passed through from `given` keep their data."""
     if isinstance(batch, pa.Table):
         return batch
     if isinstance(batch, Mapping):
-        return pa.table({name: _column_of(name, values) for name, values in batch.items()})
+        return pa.table({name: _taken(name, values, given) for name, values in batch.items()})
     if type(batch).__module__.partition(".")[0] != "pandas" or batch.ndim != 2:
         forms = "a dictionary of columns, a data frame or a table of pyarrow"
         raise TypeError(f"a batch is {forms}, not {type(batch).__name__}")
-    return pa.table({str(name): _column_of_series(str(name), series) for name, series in batch.items()})
+    return pa.table({str(name): _taken(str(name), series, given) for name, series in batch.items()})
 
 
 def joined(tables: Sequence[pa.Table]) -> pa.Table:
@@ -107,6 +136,66 @@ def _objects(values: list[Any]) -> Any:
     for index, value in enumerate(values):
         objects[index] = value
     return objects
+
+
+def _taken(name: str, values: Any, given: pa.Table | None) -> Any:
+    is_series = type(values).__name__ == "Series" and hasattr(values, "iloc")
+    source = given.select([name]) if given is not None and name in given.column_names else None
+    if source is not None and _has_passed(values, source, "pandas" if is_series else "numpy"):
+        return source[name]
+    # Arrow would share the memory of an array that the program changes later.
+    column = (_column_of_series if is_series else _column_of)(name, copied(values))
+    zone = None if source is None else getattr(source[name].type, "tz", None)
+    if zone and isinstance(values, numpy.ndarray) and values.dtype.kind == "M" and hasattr(column.type, "tz"):
+        # numpy has no time zones, so the function got these times in UTC.
+        return column.cast(pa.timestamp(column.type.unit, zone))
+    return column
+
+
+def _has_passed(values: Any, source: pa.Table, batch_format: str) -> bool:
+    """Whether these are the values of the one column of `source`, which converting them could change."""
+    (field,), (column,) = source.schema, source.columns
+    # The NaN of a data frame becomes null.
+    if _is_safe(column) and not (batch_format == "pandas" and pa.types.is_floating(field.type)):
+        return False
+    lent = batch_of(source, batch_format)[field.name]
+    if batch_format == "pandas":
+        return bool(values.dtype == lent.dtype) and _is_same(_items_of(values), _items_of(lent))
+    return _is_same(values, lent)
+
+
+def _is_safe(values: pa.Array | pa.ChunkedArray) -> bool:
+    """Whether all these values come back from a batch, in which lists are arrays."""
+    kind = values.type
+    if _has_objects(kind) or any(is_kind(kind) for is_kind in SAFE_KINDS):
+        return True
+    if is_list(kind):
+        return all(_is_safe(it.flatten()) for it in getattr(values, "chunks", [values]))
+    return (pa.types.is_integer(kind) or pa.types.is_floating(kind)) and not values.null_count
+
+
+def _items_of(series: Any) -> Any:
+    """Left to itself, pandas rounds nullable integers, and makes an object of each time with a zone."""
+    return series.to_numpy(object if series.dtype.kind in "iu" else getattr(series.dtype, "base", None))
+
+
+def _is_same(one: Any, other: Any) -> bool:
+    """Compares at any depth, with NaN as equal to itself."""
+    if type(one) is not type(other):
+        return False
+    if isinstance(one, numpy.ndarray):
+        if (one.dtype, one.shape) != (other.dtype, other.shape):
+            return False
+        return (
+            all(map(_is_same, one.flat, other.flat))
+            if one.dtype == object
+            else one.tobytes() == other.tobytes()
+        )
+    if isinstance(one, dict):
+        return _is_same(list(one.items()), list(other.items()))
+    if isinstance(one, (list, tuple)):
+        return len(one) == len(other) and all(map(_is_same, one, other))
+    return one is other or bool(one == other) or (one != one and other != other)
 
 
 def _column_of_series(name: str, series: Any) -> Any:

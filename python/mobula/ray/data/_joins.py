@@ -24,6 +24,8 @@ KINDS = {
 MIRRORED = ("right_semi", "right_anti")
 # The ending of a right column whose name the left side has too.
 MARK = " (right)"
+# The same for a left column that has the name of a right key.
+LEFT_MARK = " (left)"
 
 
 @dataclass
@@ -49,17 +51,25 @@ class Join:
         # Each pair of keys becomes one column.
         keys = self.right_on if how == "right" else self.on
         left, right = (
-            having(rows if own == keys else changed(rows, partial(renamed, names=dict(zip(own, keys)))), keys)
-            for rows, own in ((left, self.on), (right, self.right_on))
+            having(rows if own == keys else changed(rows, partial(with_keys, own, keys, mark)), keys)
+            for rows, own, mark in ((left, self.on, LEFT_MARK), (right, self.right_on, MARK))
         )
         return left.join(right, keys, how=how, suffix=MARK).map(self.add_suffixes)
 
     def add_suffixes(self, table: pa.Table) -> pa.Table:
+        for name in [it.removesuffix(LEFT_MARK) for it in table.column_names if it.endswith(LEFT_MARK)]:
+            table = renamed(table, {name + LEFT_MARK: name, name: name + MARK})
         shared = [name.removesuffix(MARK) for name in table.column_names if name.endswith(MARK)]
         if shared and not (self.left_suffix or self.right_suffix):
             raise ValueError(f"both sides have `{shared[0]}`: state a `left_suffix` or a `right_suffix`")
         suffixes = {"": self.left_suffix or "", MARK: self.right_suffix or ""}
         return renamed(table, {name + mark: name + it for name in shared for mark, it in suffixes.items()})
+
+
+def with_keys(own: list[str], keys: list[str], mark: str, table: pa.Table) -> pa.Table:
+    """Renames its `own` keys to those of the other side, and marks the columns that had such names."""
+    marked = {name: name + mark for name in keys if name in table.column_names}
+    return renamed(table, marked | dict(zip(own, keys)))
 
 
 def renamed(table: pa.Table, names: Mapping[str, str]) -> pa.Table:

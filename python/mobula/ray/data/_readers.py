@@ -8,21 +8,25 @@ from __future__ import annotations
 
 import io
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
 from typing import Any, Callable
 
 import numpy
 
 from ... import data
 from ..._data.tables import pa
+from ..._data.values import copied
 from .._objects import get
-from . import _formats
+from . import _formats, _partitions
 from ._writers import check_options, local_path
+from .aggregate import listed
 from .dataset import Dataset, of_table
 
 
 def from_items(items: Iterable[Any], **options: Any) -> Dataset:
     """Takes dictionaries as rows. Any other value becomes a row with the column `item`."""
-    rows = [item if isinstance(item, Mapping) else {"item": item} for item in items]
+    rows = [copied(item if isinstance(item, Mapping) else {"item": item}) for item in items]
     return of_table(_formats.table_of_rows(rows), _blocks("from_items", options))
 
 
@@ -72,17 +76,17 @@ def from_huggingface(dataset: Any, **options: Any) -> Dataset:
 
 def read_parquet(paths: Any, *, columns: Sequence[str] | None = None, **options: Any) -> Dataset:
     """Reads Parquet files, with the columns that the names of their folders state."""
-    return _read("read_parquet", paths, lambda path: data.read_parquet(path, columns=columns), options)
+    return _read_tables("read_parquet", paths, data.read_parquet, options, columns)
 
 
 def read_csv(paths: Any, **options: Any) -> Dataset:
     """Reads CSV files with a header, as `mobula.read_csv` does."""
-    return _read("read_csv", paths, lambda path: data.read_csv(path, header=True), options)
+    return _read_tables("read_csv", paths, partial(data.read_csv, header=True), options)
 
 
 def read_json(paths: Any, *, lines: bool = False, **options: Any) -> Dataset:
     """Reads files with a JSON object in each line, whatever `lines` is."""
-    return _read("read_json", paths, data.read_json_lines, options)
+    return _read_tables("read_json", paths, data.read_json_lines, options)
 
 
 def read_text(paths: Any, *, encoding: str = "utf-8", include_paths: bool = False, **options: Any) -> Dataset:
@@ -121,10 +125,34 @@ def read_images(
 
 
 def _read(name: str, paths: Any, read: Callable[[Any], data.Pipeline], options: dict[str, Any]) -> Dataset:
-    names = [local_path(path) for path in _listed(paths)]
-    # One reader takes each file only once.
-    source = read(names) if len(set(names)) == len(names) else data.Pipeline.union(*map(read, names))
+    source = _source(_listed(paths), read)
     return Dataset(lambda: source, _blocks(name, options), is_shardable=True)
+
+
+def _read_tables(
+    name: str,
+    paths: Any,
+    read: Callable[..., data.Pipeline],
+    options: dict[str, Any],
+    columns: Sequence[str] | None = None,
+) -> Dataset:
+    """A pipeline takes columns only from the folders below a path, and Ray also from those in the path."""
+    wanted, parts = None if columns is None else listed(columns), []
+    for names, constants in _partitions.runs([local_path(path) for path in _listed(paths)], wanted):
+        own = [column for column in wanted or () if column not in constants] or None
+        rows = _source(names, partial(read, columns=own))
+        parts.append(
+            rows.map(partial(_partitions.added, constants, wanted), name=name) if constants else rows
+        )
+    source = parts[0] if len(parts) == 1 else data.Pipeline.union(*parts)
+    return Dataset(lambda: source, _blocks(name, options), is_shardable=len(parts) == 1)
+
+
+def _source(paths: list[Any], read: Callable[[Any], data.Pipeline]) -> data.Pipeline:
+    # The rows may be read in another directory, as in a trial of Tune.
+    names = [name if "://" in name else str(Path(name).absolute()) for name in map(local_path, paths)]
+    # One reader takes each file only once.
+    return read(names) if len(set(names)) == len(names) else data.Pipeline.union(*map(read, names))
 
 
 def _of_batches(name: str, batches: list[Any], options: dict[str, Any]) -> Dataset:

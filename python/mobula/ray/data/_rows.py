@@ -61,22 +61,37 @@ def changed(rows: Pipeline, change: Callable[[pa.Table], pa.Table]) -> Pipeline:
 
 
 def having(rows: Pipeline, names: Sequence[str]) -> Pipeline:
-    """Lets a query name these columns even if there are no rows, whose columns are then unknown."""
+    """Prepares the columns that a query names.
 
-    def check_columns(table: pa.Table) -> pa.Table:
-        if len(table):
-            table.select(names)
+    They exist even if there are no rows, whose columns are then unknown. NaN is null in them, because batches
+    of numpy and pandas cannot tell the two apart.
+    """
+
+    def prepare_columns(table: pa.Table) -> pa.Table:
+        for field in table.select(names).schema if len(table) else ():
+            if pa.types.is_floating(field.type):
+                values = pa.array(table[field.name].to_numpy(), from_pandas=True)
+                table = table.set_column(table.column_names.index(field.name), field.name, values)
         return table
 
-    if not names or (_is_plain(rows) and set(names) <= set(rows.schema().names)):
+    known = rows.schema() if names and _is_plain(rows) else ()
+    if set(names) <= {field.name for field in known if not pa.types.is_floating(field.type)}:
         return rows
-    return changed(rows, check_columns).union(data.from_arrow(pa.table(dict.fromkeys(names, pa.nulls(0)))))
+    return changed(rows, prepare_columns).union(data.from_arrow(pa.table(dict.fromkeys(names, pa.nulls(0)))))
 
 
 def united(parts: Sequence[Pipeline]) -> Pipeline:
     """Leaves out the parts without rows, because their columns are only guessed."""
     known = [it if _is_plain(it) else it.materialize() for it in parts]
     return Pipeline.union(*[it for it in known if it.limit(1).count()] or known[:1])
+
+
+def counted(rows: Pipeline) -> int:
+    """A pipeline says which files it leaves out only when its rows are read."""
+    for files in _files_in(rows.source):
+        if not isinstance(files["path"], KeptFolder):
+            Pipeline({"Files": files}).head(0)
+    return rows.count()
 
 
 def tables_of(rows: Pipeline) -> Iterator[pa.Table]:
@@ -117,6 +132,13 @@ def as_blocks(rows: Pipeline, lengths: Iterable[int]) -> Pipeline:
                 blocks, size = [], 0
         writer.write_table(pa.table([blocks], schema=schema))
     return Pipeline({"Files": {**data.read_parquet(folder).source["Files"], "path": folder}})
+
+
+def _files_in(source: dict[str, Any]) -> list[dict[str, Any]]:
+    if "Files" in source:
+        return [source["Files"]]
+    tables = source.get("Union") or [table for _, table in source.get("Query", {}).get("tables", ())]
+    return [files for table in tables for files in _files_in(table["source"])]
 
 
 def _is_plain(rows: Pipeline) -> bool:

@@ -9,7 +9,6 @@ from typing import Any, Callable
 
 from ..._data.calls import Caller
 from ..._data.tables import pa
-from ..._data.values import copied
 from ...data import Pipeline
 from .._missing import refuse
 from . import _formats, _rows
@@ -129,12 +128,11 @@ class _ForRows:
             # The stage may be shared with an earlier function that adds rows.
             size = self.stated.batch_size or table.num_rows
             return self._batches(table.slice(start, size) for start in range(0, table.num_rows, size))
-        rows = _formats.rows_of(table)
         if kind == "filter":
-            return table.filter(pa.array([bool(self._call(row)) for row in rows]))
-        if kind == "map":
-            return _formats.table_of_rows([copied(self._call(row)) for row in rows])
-        return _formats.table_of_rows([copied(it) for row in rows for it in self._call(row)])
+            return table.filter(pa.array([bool(self._call(row)) for row in _formats.rows_of(table)]))
+        return _formats.mapped_rows(
+            table, self._call if kind == "flat_map" else lambda row: [self._call(row)]
+        )
 
     def _batches(self, tables: Iterable[pa.Table]) -> pa.Table:
         results = []
@@ -144,8 +142,7 @@ class _ForRows:
                 batch = {name: column.copy() for name, column in batch.items()}
             result = self._call(batch)
             for part in result if isinstance(result, Iterator) else [result]:
-                # Arrow would share the memory of an array that the function reuses.
-                results.append(_formats.table_of_batch(copied(part) if isinstance(part, Mapping) else part))
+                results.append(_formats.table_of_batch(part, table))
         return _formats.joined(results)
 
     def _call(self, argument: Any) -> Any:

@@ -7,10 +7,11 @@ import os
 import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Callable
 
-from ...data import PipelineError
+from ...data import PipelineError, Report
 from .._missing import refuse
 
 MODES = ("append", "overwrite", "error", "ignore")
@@ -28,7 +29,7 @@ def check_options(name: str, options: Mapping[str, Any], known: Sequence[str] = 
     refuse(name, {**options, "ray_remote_args": None} if is_default else options, known)
 
 
-def write(job: Callable[..., object], path: Any, mode: Any, suffix: str) -> None:
+def write(job: Callable[..., Report], path: Any, mode: Any, suffix: str) -> None:
     """Runs a job in a hidden folder, and then moves its files, so that a failed one changes nothing.
 
     A program that is killed leaves that folder, and the next write continues it if its job is the same.
@@ -49,9 +50,11 @@ def write(job: Callable[..., object], path: Any, mode: Any, suffix: str) -> None
                 return
             raise ValueError(f"{folder} exists already: choose another folder or `mode`")
         replaced = [it for top in earlier for it in _tree(top)] if mode == "overwrite" else []
+        if hidden or not folder.exists():
+            stack.push(partial(_remove_after_failure, folder))
         hidden = hidden or _create(folder, stack)
         stack.callback(shutil.rmtree, hidden)
-        _run(job, staged := hidden / "rows")
+        _run(job, staged := hidden / "rows")._warn()
         for file in sorted(staged.rglob("part-*")):
             relative = file.relative_to(staged)
             if file.is_file() and not relative.parts[0].startswith(("_", ".")):
@@ -65,13 +68,20 @@ def write(job: Callable[..., object], path: Any, mode: Any, suffix: str) -> None
             old.rmdir()
 
 
-def _run(job: Callable[..., object], staged: Path) -> None:
+def _run(job: Callable[..., Report], staged: Path) -> Report:
     try:
-        job(staged, bad_rows_max=0)
+        return job(staged, bad_rows_max=0)
     except PipelineError as error:
         if f"{staged.name} holds the output of another job" not in str(error):
             raise
-        job(staged, bad_rows_max=0, overwrite=True)
+        return job(staged, bad_rows_max=0, overwrite=True)
+
+
+def _remove_after_failure(folder: Path, failure: type[BaseException] | None, *_: object) -> None:
+    """Even an empty folder would count as the result of an earlier write."""
+    if failure:
+        with suppress(OSError):
+            folder.rmdir()
 
 
 def _undo_moves(hidden: Path) -> None:
@@ -81,6 +91,9 @@ def _undo_moves(hidden: Path) -> None:
             shutil.rmtree(hidden / "rows")
         for file in moved:
             file.unlink()
+            # An empty folder of a partition would count as the result of an earlier write.
+            with suppress(OSError):
+                os.removedirs(file.parent)
 
 
 def _prefix(hidden: Path) -> str:

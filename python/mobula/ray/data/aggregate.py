@@ -96,9 +96,6 @@ def aggregated(rows: Pipeline, keys: Sequence[str], aggregations: Sequence[_Aggr
 
     def values(table: pa.Table, aggregation: _Aggregation) -> Any:
         column = table[aggregation.on] if aggregation.on else pa.nulls(len(table))
-        if pa.types.is_floating(column.type):
-            # Batches of numpy have turned nulls into NaN.
-            return pa.array(column.to_numpy(), from_pandas=True)
         return column.cast("int64") if aggregation.is_arithmetic and column.type == pa.bool_() else column
 
     def select_inputs(table: pa.Table) -> pa.Table:

@@ -215,7 +215,7 @@ class Dataset(DataIterator, Shortcuts):
 
     def count(self) -> int:
         """Returns the number of rows."""
-        return self._plan().count()
+        return _rows.counted(self._plan())
 
     def schema(self, fetch_if_missing: bool = True) -> Schema:
         """Returns the columns, for which the functions are tried on the first rows."""

@@ -1,0 +1,53 @@
+"""The columns that a path states, as `sales/year=2024` does.
+
+They follow the rules of `features/data/src/source/partitions.rs` for the folders below a path.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from itertools import groupby, takewhile
+from typing import Any
+from urllib.parse import unquote
+
+from ..._data.tables import pa
+
+NULL = "__HIVE_DEFAULT_PARTITION__"
+INTEGER = re.compile(r"0|-?[1-9][0-9]{0,17}")
+
+
+def runs(paths: Sequence[str], wanted: Sequence[str] | None) -> list[tuple[list[str], dict[str, Any]]]:
+    """Returns each run of paths that state the same values for the `wanted` columns, with those values."""
+    if not paths:
+        raise ValueError("the list of paths is empty")
+    stated = [
+        {name: it for name, it in _stated(path).items() if not wanted or name in wanted} for path in paths
+    ]
+    texts = {
+        name for pairs in stated for name, it in pairs.items() if it is not None and not INTEGER.fullmatch(it)
+    }
+    values = [
+        {name: it if name in texts or it is None else int(it) for name, it in pairs.items()}
+        for pairs in stated
+    ]
+    return [([path for path, _ in run], it) for it, run in groupby(zip(paths, values), lambda pair: pair[1])]
+
+
+def added(constants: Mapping[str, Any], wanted: Sequence[str] | None, table: pa.Table) -> pa.Table:
+    """A column that the files have themselves stays as it is."""
+    for name, value in constants.items():
+        if name not in table.column_names:
+            table = table.append_column(name, pa.repeat(value, len(table)))
+    return table.select(wanted) if wanted else table
+
+
+def _stated(path: str) -> dict[str, str | None]:
+    """The pipeline itself sees the folders from the first wildcard on."""
+    parts = os.path.normpath(path).split("/")
+    is_folder = "." not in os.path.basename(path) if "://" in path else os.path.isdir(path)
+    folders = parts if is_folder else parts[:-1]
+    fixed = folders if os.path.exists(path) else takewhile(lambda it: not re.search(r"[*?[]", it), folders)
+    pairs = (folder.partition("=") for folder in fixed)
+    return {unquote(name): None if it == NULL else unquote(it) for name, sign, it in pairs if name and sign}
