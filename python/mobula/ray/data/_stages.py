@@ -13,8 +13,8 @@ from ...data import Pipeline
 from .._missing import refuse
 from . import _formats, _rows
 
-# The rows of one call, unless a program states them.
-BATCH_ROWS = 1024
+# The most rows of one call, unless a program states them. Classes and GPUs stand for models, which are slow.
+FUNCTION_BATCH_ROWS, MODEL_BATCH_ROWS = 16_384, 1_024
 # Functions of a row are often slow, and every process should get some rows.
 ROWS_AT_A_TIME = 64
 
@@ -98,7 +98,9 @@ class UserFunction:
 
     def after(self, rows: Pipeline) -> Pipeline:
         """Adds a stage that calls it."""
-        size = (self.batch_size or BATCH_ROWS) if self.kind == "map_batches" else ROWS_AT_A_TIME
+        is_model = self.num_gpus or isinstance(self.fn, type)
+        default = MODEL_BATCH_ROWS if is_model else FUNCTION_BATCH_ROWS
+        size = (self.batch_size or default) if self.kind == "map_batches" else ROWS_AT_A_TIME
         return self._stage(rows, _ForRows, size)
 
     def on_blocks(self, rows: Pipeline, lengths: Iterable[int]) -> Pipeline:
