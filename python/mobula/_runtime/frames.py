@@ -19,6 +19,8 @@ from .._platform import IS_PORTABLE, NO_SIGNAL
 VERSION = 5
 # Larger data becomes an object in shared memory.
 INLINE_BYTES_MAX = 64 << 10
+# The kernel takes so many parts in one write.
+PARTS_MAX = 1_024
 SPLICE_BYTES_MIN = 4 << 20
 # The kernel takes a frame of this size whole or not at all, even if a signal arrives.
 ATOMIC_BYTES_MAX = 2 << 10
@@ -160,6 +162,13 @@ class Writer:
             # The caller may change the data as soon as this returns.
             self.wait()
 
+    def send_answered(self, parts: list[Buffer]) -> None:
+        """Queues large frames, whose data must not change until the node has answered the last one."""
+        self.count += 1
+        self.queue.append(parts)
+        if self.wakeups.empty():
+            self.wakeups.put(True)
+
     def send_now(self, item: bytes | list[Buffer]) -> None:
         """Writes a frame on the calling thread, which must not be interrupted."""
         if self.queue or not isinstance(item, bytes):
@@ -174,7 +183,7 @@ class Writer:
 
     def send_awaited(self, item: bytes | list[Buffer]) -> None:
         """Like `send`, for a frame that no other is about to follow. A small one is written at once."""
-        is_busy = self.queue or self.lock.locked() or self.is_closed
+        is_busy = self.queue or self.lock.locked() or self.is_closed or not LOCKS_EXCLUDE_SIGNALS
         if is_busy or not isinstance(item, bytes) or len(item) > ATOMIC_BYTES_MAX:
             return self.send(item)
         self.count += 1
@@ -237,11 +246,16 @@ class Writer:
         released.clear()
 
     def _write_large(self, parts: list[Buffer]) -> None:
-        for part in parts:
+        # Each write wakes the node, so the parts go together unless one may be worth splicing.
+        is_short = max(map(len, parts)) < SPLICE_BYTES_MIN
+        sent = self.connection.sendmsg(parts[:PARTS_MAX], (), NO_SIGNAL) if is_short else 0
+        for whole in parts:
+            part, sent = whole[sent:], max(sent - len(whole), 0)
             if isinstance(part, memoryview) and len(part) >= SPLICE_BYTES_MIN and not IS_PORTABLE:
                 # Some builds of Python lack ctypes.
                 with suppress(ImportError):
                     from .splice import send_pages
 
                     part = part[send_pages(self.connection, part) :]
-            self.connection.sendall(part, NO_SIGNAL)
+            if part:
+                self.connection.sendall(part, NO_SIGNAL)

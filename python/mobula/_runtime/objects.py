@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeVar, overload
 from . import pickling, raised
 from .driver import current
 from .errors import GetTimeoutError
-from .frames import CancelMode, Notice, Request, frame
+from .frames import REQUEST_HEADER, CancelMode, Notice, Request, frame
 from .hints import T
 from .session import Handle, Session
 from .waiting import Deadline, ProgressLine, settled
@@ -218,8 +218,8 @@ def store(session: Session, value: pickling.Pickled) -> Handle:
         session.writer.send(request)
     else:
         # The store may have no room.
-        session.writer.send(request)
-        session.writer.send(frame(Request.WATCH, session.expect(handle).number))
+        watch = REQUEST_HEADER.pack(Request.WATCH, session.expect(handle).number, 0, 0, 0, 0)
+        session.writer.send_answered([*request, watch])
         handle.answer()
     return handle
 

@@ -79,7 +79,7 @@ class Session:
 
     def ask(self, kind: int, data: bytes = b"", inputs: Sequence[Handle] = (), argument: int = 0) -> Handle:
         request = self.expect(Handle(self))
-        self.writer.send(frame(kind, request.number, [data], argument, self.numbers_of(inputs)))
+        self.writer.send_awaited(frame(kind, request.number, [data], argument, self.numbers_of(inputs)))
         return request
 
     def send_call(self, result: Handle, request: bytes | list[Buffer]) -> None:
