@@ -9,6 +9,7 @@ use mobula_http::{Metrics, shutdown_signal};
 use mobula_node::Node;
 use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
 use serde_json::json;
+use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::Level;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -29,7 +30,10 @@ const WRONG_INTERFACE: &str = ", and was started as ";
 pub(super) fn serve(host: &HostArgs, target: &Target) -> Result<(), Box<dyn Error>> {
     log_to_stderr(host.access_log);
     let local = Local { host, target };
-    tokio::runtime::Runtime::new()?.block_on(async {
+    // The replicas do most of the work. Further threads here would take their cores, only to wake each other.
+    let threads = std::thread::available_parallelism()?.get().div_ceil(2);
+    let runtime = Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
+    runtime.block_on(async {
         let hangups = signal(SignalKind::hangup())?;
         Metrics::install()?;
         let node = code::host(Python::add_to(Node::builder(), host.python())).start().await?;
