@@ -192,17 +192,23 @@ async fn a_node_without_the_rights_can_neither_subscribe_nor_publish() {
 
 /// TP-1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_node_has_flushed_survives_its_death_and_nobody_waits_for_a_dead_node() {
+async fn the_death_of_a_node_is_told_after_what_it_has_flushed_and_nobody_waits_for_it() {
     let (cluster, program) = (Cluster::new(), Program::new(|node| node));
     let (first, second) = (cluster.add(&program).await, cluster.add(&program).await);
     let mut lines = news(&first).stream().await.unwrap();
     let _unread = news(&second).stream().await.unwrap();
-    publish(&news(&second), 0, 0..500).await;
+    // The stream has no room for the last ones, which are still in the log at the death.
+    publish(&news(&second), 0, 0..1_500).await;
     news(&second).flush().await.unwrap();
+    let mut watcher = news(&first).stream().await.unwrap();
     cluster.kill(&second);
+    assert_eq!(in_time(watcher.next()).await, Some(Err(Missed::Interrupted)));
+    drop(watcher);
+    expect(&mut lines, 0..1_500).await;
+    assert_eq!(in_time(lines.next()).await, Some(Err(Missed::Interrupted)));
     let topic = news(&first);
     tokio::join!(
-        publish(&topic, 0, 500..BEYOND_ALL_BUFFERS),
+        publish(&topic, 0, 0..BEYOND_ALL_BUFFERS),
         expect(&mut lines, 0..BEYOND_ALL_BUFFERS)
     );
 }

@@ -46,8 +46,9 @@ pub(crate) struct Membership {
 pub(super) struct Driven {
     pub(super) gossip: Gossip<PeerKey>,
     pub(super) samples: Samples,
-    /// Incarnations that are dead or have left, and when this node learned of it.
-    gone: BTreeMap<NodeId, Instant>,
+    /// Incarnations that are dead or have left, and when this node learned of it. Gossip knows only the latest
+    /// incarnation of each key.
+    gone: BTreeMap<NodeId, (State, Instant)>,
     /// The visitors among the members, living or not, and possibly this node.
     visitors: HashSet<NodeId>,
     /// The members whose record has arrived, each with the label that names it. Gossip drops the record of
@@ -136,13 +137,14 @@ impl Membership {
         let has_left = |driven: &Driven| {
             let member = driven.gossip.member(node.key);
             member.is_some_and(|member| member.boot == node.boot && member.state == State::Left)
+                || matches!(driven.gone.get(&node), Some((State::Left, _)))
         };
         self.is_gone(node) && !has_left(&self.driven())
     }
 
     /// Whether this node has learned within the given time that `node` is dead or has left.
     pub(crate) fn is_gone_since_less_than(&self, node: NodeId, time: Duration) -> bool {
-        self.driven().gone.get(&node).is_some_and(|since| since.elapsed() < time)
+        self.driven().gone.get(&node).is_some_and(|(_, since)| since.elapsed() < time)
     }
 
     /// Returns how many nodes are reachable and how many are in the view of this node, itself included in
@@ -315,7 +317,9 @@ impl Peers {
                 }
                 Output::Event(event) => {
                     if let Event::Dead { key, boot } | Event::Left { key, boot } = &event {
-                        driven.note_gone(NodeId { key: *key, boot: *boot });
+                        let has_left = matches!(event, Event::Left { .. });
+                        let state = if has_left { State::Left } else { State::Dead };
+                        driven.note_gone(NodeId { key: *key, boot: *boot }, state);
                     }
                     if let Event::RecordChanged { key, boot } | Event::Alive { key, boot, .. } =
                         &event
@@ -464,10 +468,10 @@ impl Driven {
         row.map(|row| row.record).or_else(|| Some(self.gossip.profile(node.key)?.0))
     }
 
-    fn note_gone(&mut self, node: NodeId) {
+    fn note_gone(&mut self, node: NodeId, state: State) {
         if self.gone.len() >= GONE_MAX {
             self.gone.pop_first();
         }
-        self.gone.insert(node, Instant::now());
+        self.gone.insert(node, (state, Instant::now()));
     }
 }

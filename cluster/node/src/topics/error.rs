@@ -77,8 +77,12 @@ pub enum Missed {
     #[error("a message could not be read: {0}")]
     Unreadable(Box<str>),
     /// The actor has crashed and returned to its last checkpoint, or it runs again on another node and its
-    /// previous one has died or did not answer. Its state may lack any number of messages.
-    #[error("messages may have been lost, because the subscriber has crashed or lost its node")]
+    /// previous one has died or did not answer. Or a node that has published in the topic has died, perhaps
+    /// before it had sent everything. The subscriber may lack any number of messages.
+    #[error(
+        "messages may have been lost, because the subscriber has crashed or lost its node, or the \
+         node of a publisher has died"
+    )]
     Interrupted,
 }
 

@@ -186,6 +186,10 @@ impl Topics {
         self.peers().is_some_and(|peers| peers.membership.is_gone(node))
     }
 
+    pub(super) fn has_died(&self, node: NodeId) -> bool {
+        self.peers().is_some_and(|peers| peers.membership.has_died(node))
+    }
+
     /// Whether the last messages of a node can no longer be on their way to a subscriber that moves. Relays then
     /// forget which of them they have had.
     pub(super) fn is_long_gone(&self, node: NodeId) -> bool {

@@ -31,7 +31,8 @@ pub(super) type Positions = BTreeMap<NodeId, Position>;
 pub(super) struct Position {
     /// No message up to this number is still to come.
     pub(super) through: u64,
-    /// The last message of the topic up to there that other nodes may still be waiting for, or 0.
+    /// The last message of the topic up to there that other nodes may still be waiting for, or 0. It
+    /// returns to 0 when the subscribers are told that the publishing node has died.
     pub(super) last: u64,
 }
 

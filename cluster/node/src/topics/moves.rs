@@ -148,7 +148,10 @@ impl Relay {
             bytes.extend_from_slice(&part.ok().filter(|_| bytes.len() < HANDOVER_BYTES_MAX)?.0);
         }
         let Handover { positions, messages, subscribers } = postcard::from_bytes(&bytes).ok()?;
-        let is_seamless = self.catch_up(&positions).await && self.covers(&positions, ours);
+        let is_seamless = self.catch_up(&positions).await
+            && self.covers(&positions, ours)
+            // The other node has yet to tell its subscribers of such a death, and this one may have done so.
+            && !positions.iter().any(|(origin, it)| it.last > 0 && self.topics.has_died(*origin));
         let message = |(origin, number, bytes): (_, _, Vec<u8>)| {
             Arc::new(Message { origin, number, body: Encoded::new(bytes.into()) })
         };

@@ -127,7 +127,7 @@ impl Relay {
                 outbox.members.extract_if(.., |it, _| !members.contains(it)).collect::<Vec<_>>()
             {
                 // A node that has left the group or the cluster by itself has nobody who wants them.
-                if self.topics.peers().is_some_and(|peers| peers.membership.has_died(node)) {
+                if self.topics.has_died(node) {
                     self.report_unsent(Why::Unreachable, outbox.after(member.confirmed).count());
                 }
             }

@@ -185,6 +185,35 @@ impl Relay {
         members.map(|member| member.node).filter(|node| *node != self.topics.me).collect()
     }
 
+    /// Tells the subscribers of each publishing node that has died, since its last messages may be lost (TP-1).
+    fn report_dead_publishers(&self) {
+        let mut table = self.table.lock();
+        let mut intake = self.intake.lock();
+        let mut dead = Vec::new();
+        for (node, position) in &mut intake.positions {
+            if position.last > 0 && self.topics.has_died(*node) {
+                position.last = 0;
+                dead.push(*node);
+            }
+        }
+        // A presence drops the entries of a dead node instead.
+        if dead.is_empty() || table.subscriptions.is_empty() || !self.group_name.starts_with(TOPIC)
+        {
+            return;
+        }
+        table.append(std::mem::take(&mut intake.messages));
+        drop(intake);
+        table.interrupt(self);
+        drop(table);
+        self.work.notify_one();
+        for node in dead {
+            tracing::warn!(
+                target: "mobula::node", topic = self.name(), %node,
+                "a node that has published here has died, so subscribers may lack what it had not flushed"
+            );
+        }
+    }
+
     /// Reports what a subscriber does not get.
     #[cold]
     pub(super) fn report_missed(&self, subscriber: ActorId, missed: &Missed) {
@@ -265,6 +294,7 @@ impl Pump {
         let subscribers = relay.table.lock().sweep(relay);
         relay.counts.subscribers.store(subscribers, Ordering::Relaxed);
         relay.leave_if_unused();
+        relay.report_dead_publishers();
         relay.intake.lock().positions.retain(|node, _| !relay.topics.is_long_gone(*node));
         self.report(subscribers);
         let mut relays = self.relay.topics.relays.lock();

@@ -107,6 +107,21 @@ impl Table {
         Some(items)
     }
 
+    /// Gives each subscriber [`Missed::Interrupted`], after all that is in the log.
+    pub(super) fn interrupt(&mut self, relay: &Relay) {
+        for (id, subscription) in &mut self.subscriptions {
+            let first = subscription.first.get_or_insert_default();
+            // One that is held gets the log in front of this when it resumes.
+            if !subscription.is_held {
+                first.extend(self.log.since(subscription.cursor).cloned().map(Ok));
+                subscription.cursor = self.log.end;
+            }
+            first.push_back(Err(Missed::Interrupted));
+            relay.report_missed(*id, &Missed::Interrupted);
+            self.behind.push(*id);
+        }
+    }
+
     pub(super) fn has_moving(&self, relay: &Relay) -> bool {
         let mut subscriptions = self.subscriptions.iter();
         subscriptions.any(|(id, it)| it.sink.whereabouts(*id, relay) == Whereabouts::Moving)
