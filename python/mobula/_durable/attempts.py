@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections import deque
-from collections.abc import Iterator
 from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import Any, Callable, NoReturn
 
 from .._runtime.errors import SerializationError
 from . import values
-from .errors import Fatal, described
+from .errors import Fatal, causes, described
 from .limits import ANSWER_BYTES, RESULT_BYTES_MAX, STREAM_BYTES_MAX
 from .loop import log
 from .reading import Mismatch
@@ -235,12 +234,4 @@ def _guarded(call: partial[Any]) -> Any:
 def _may_have_run(error: BaseException) -> bool:
     """Whether a request may have arrived. The node also looks for the usual words in the text."""
     broken = (ConnectionResetError, ConnectionAbortedError, BrokenPipeError)
-    return any(isinstance(it, broken) or "Timeout" in type(it).__name__ for it in _causes(error))
-
-
-def _causes(error: BaseException | None) -> Iterator[BaseException]:
-    seen = set()
-    while error is not None and id(error) not in seen:
-        seen.add(id(error))
-        yield error
-        error = error.__cause__ or error.__context__
+    return any(isinstance(it, broken) or "Timeout" in type(it).__name__ for it in causes(error))

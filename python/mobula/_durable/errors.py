@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from .._errors import MobulaError
 from .._text import readable
 
@@ -82,6 +84,15 @@ def leaves(error: BaseException) -> list[BaseException]:
     if not any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):
         return [error]
     return [leaf for part in getattr(error, "exceptions", ()) for leaf in leaves(part)]
+
+
+def causes(error: BaseException | None) -> Iterator[BaseException]:
+    """This exception, and then those that have led to it."""
+    seen = set()
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
+        yield error
+        error = error.__cause__ or error.__context__
 
 
 def failure_text(error: BaseException) -> str:

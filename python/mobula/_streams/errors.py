@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 
 from .._durable import locations
-from .._durable.errors import described
+from .._durable.errors import causes, described
 from .._errors import MobulaError
 
 
@@ -27,15 +27,12 @@ class TryAgain(MobulaError):
 
 def is_passing(error: BaseException | None) -> bool:
     """Whether an exception says nothing about its record."""
-    seen: list[BaseException] = []
-    while error is not None and error not in seen:
-        if isinstance(error, (TryAgain, ConnectionError, TimeoutError, socket.timeout, socket.gaierror)):
+    for cause in causes(error):
+        if isinstance(cause, (TryAgain, ConnectionError, TimeoutError, socket.timeout, socket.gaierror)):
             return True
         # A server that drops the connection leaves httpx without an error of the socket.
-        if any(kind.__name__ == "TransportError" for kind in type(error).__mro__):
+        if any(kind.__name__ == "TransportError" for kind in type(cause).__mro__):
             return True
-        seen.append(error)
-        error = error.__cause__ or error.__context__
     return False
 
 
