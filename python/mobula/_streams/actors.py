@@ -126,6 +126,11 @@ def check_class(cls: Any) -> None:
         if (is_empty or isinstance(value, (*WINDOWS, dataclasses.Field))) and not name.startswith("__"):
             remedy = "make it a field of a `@dataclass`, with an annotation and a `default_factory`"
             raise TypeError(f"all keys would share `{cls.__name__}.{name}`: {remedy}")
+    check_new_state(cls)
+
+
+def check_new_state(cls: type) -> None:
+    """Refuses a class unless an instance can be made without arguments, and then stored."""
     check_function(cls, f"each field of {cls.__name__} needs a default, since its constructor")
     try:
         codec_of(cls).dump(cls())

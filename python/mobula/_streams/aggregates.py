@@ -10,8 +10,7 @@ import json
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from .._durable.readers import Mismatch
-from .actors import check_function
+from .actors import check_function, check_new_state
 from .cursor import Cursor
 from .events import decode, encode_event, encode_plain
 from .parts import Function
@@ -80,11 +79,7 @@ def check_own(name: str, cls: Any) -> None:
         raise TypeError(f"`{name}` must be an aggregate such as `count()`, or {own}, not {cls!r}")
     for method, parameters in methods.items():
         check_function(getattr(cls, method), f"`{cls.__name__}.{method}`", "self", *parameters)
-    check_function(cls, f"each field of {cls.__name__} needs a default, since its constructor")
-    try:
-        codec_of(cls).dump(cls())
-    except Mismatch as error:
-        raise TypeError(f"a new {cls.__name__} cannot be stored: {error}: declare its type") from None
+    check_new_state(cls)
 
 
 def state_field(name: str) -> str:

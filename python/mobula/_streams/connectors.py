@@ -7,7 +7,7 @@ from typing import Any, Callable
 
 from .._runtime.env import Path
 from .actors import check_function
-from .kafka import Kafka
+from .kafka import Kafka, checked_text
 from .parts import Effect, Part, Receiver
 from .running import Location
 from .sinks import Sink
@@ -85,7 +85,4 @@ def _place(**connector: Any) -> Place:
 
 
 def _texts(**arguments: str) -> list[str]:
-    for name, value in arguments.items():
-        if not isinstance(value, str):
-            raise TypeError(f"`{name}` must be a string, not a {type(value).__name__}")
-    return list(arguments.values())
+    return [checked_text(name, value) for name, value in arguments.items()]

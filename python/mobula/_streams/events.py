@@ -39,7 +39,7 @@ def encode_event(event: Any) -> str:
     try:
         text = _write(event).decode()
         # msgspec writes NaN and infinity as null.
-        if "null" not in text or not NOT_FINITE.search(_pack(event)):
+        if "null" not in text or not NOT_FINITE.search(pack(event)):
             return text
     except (TypeError, ValueError, OverflowError):
         pass  # The standard library takes more, and explains the rest.
@@ -61,7 +61,7 @@ def encode_plain(value: Any) -> str:
 
 _read = msgspec.json.Decoder().decode
 _write = msgspec.json.Encoder(enc_hook=to_json).encode
-_pack = msgspec.msgpack.Encoder(enc_hook=to_json).encode
+pack = msgspec.msgpack.Encoder(enc_hook=to_json).encode
 _encoder = partial(json.JSONEncoder, ensure_ascii=False, separators=(",", ":"))
 _strictly = _encoder(allow_nan=False, default=partial(msgspec.to_builtins, enc_hook=to_json)).encode
 _leniently = _encoder().encode

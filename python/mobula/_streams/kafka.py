@@ -67,7 +67,7 @@ class Kafka:
     ) -> None:
         if tokens is not None:
             check_function(tokens, "`tokens`")
-        self._servers, self._options = _text("servers", servers), dict(options or {})
+        self._servers, self._options = checked_text("servers", servers), dict(options or {})
         self._tokens = None if tokens is None else Part(Tokens, tokens)
 
     def topic(self, topic: str) -> Place:
@@ -90,7 +90,7 @@ class Kafka:
         return self._place(topic, "table").decode(_of_records(decode))
 
     def _place(self, topic: str, content: str) -> Place:
-        address = {"servers": self._servers, "topic": _text("topic", topic)}
+        address = {"servers": self._servers, "topic": checked_text("topic", topic)}
         connector = {"kafka": {**address, "content": content, "tokens": self._tokens}}
         place = Place({"input": connector, "calls": ()}, Sink(connector))
         for name, value in self._options.items():
@@ -129,7 +129,7 @@ def _bytes(part: str | dict[str, str] | None) -> bytes | None:
     return None if part is None else b64decode(part["base64"])
 
 
-def _text(name: str, value: str) -> str:
+def checked_text(name: str, value: str) -> str:
     if not isinstance(value, str):
         raise TypeError(f"`{name}` must be a string, not a {type(value).__name__}")
     return value

@@ -13,7 +13,7 @@ from typing import Any, Callable
 import msgspec
 
 from .._serving.answers import to_json
-from .events import decode, encode_event
+from .events import decode, encode_event, pack
 from .setting import current
 
 BYTES = (bytes, bytearray, memoryview)
@@ -86,10 +86,9 @@ def start_marking(_: object) -> None:
 
 def _may_have_bytes(event: Any) -> bool:
     try:
-        return PACKED_BYTES.search(_pack(event)) is not None
+        return PACKED_BYTES.search(pack(event)) is not None
     except (TypeError, ValueError, OverflowError):
         return True
 
 
-_pack = msgspec.msgpack.Encoder(enc_hook=to_json).encode
 marks = Marks()
