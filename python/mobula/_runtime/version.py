@@ -11,9 +11,7 @@ import marshal
 import os
 import sys
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, ValuesView
-from contextlib import suppress
 from hashlib import blake2b
-from importlib.util import resolve_name
 from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any
 
@@ -77,7 +75,8 @@ class Digests:
                 pending.extend(it for it in self.modules if it.startswith(f"{current}."))
             elif current not in used:
                 used.add(current)
-                pending.extend(imports_of(current, self.modules[current].text))
+                package = getattr(sys.modules.get(current), "__package__", None)
+                pending.extend(sources.imports_in(ast.parse(self.modules[current].text), package))
         return [name.encode(), *(self.modules[it].text for it in sorted(used))]
 
 
@@ -95,17 +94,6 @@ def is_imported(value: type | FunctionType) -> bool:
     for name in value.__qualname__.split("."):
         found = getattr(found, name, None)
     return found is value or value.__module__ == "builtins"
-
-
-def imports_of(module: str, source: bytes) -> Iterator[str]:
-    package = getattr(sys.modules.get(module), "__package__", None)
-    for node in ast.walk(ast.parse(source)):
-        if isinstance(node, ast.Import):
-            yield from (alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
-            with suppress(ImportError):
-                base = resolve_name("." * node.level + (node.module or ""), package)
-                yield from (base, *(f"{base}.{alias.name}" for alias in node.names))
 
 
 def is_ambient(value: Any) -> bool:

@@ -12,8 +12,6 @@ import os
 import pickle
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
-from importlib.util import resolve_name
 from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple
@@ -143,13 +141,7 @@ def _modules_in(folder: Path, names: Iterator[str] | list[str]) -> dict[str, Sou
 
 
 def _imports(text: bytes, package: str) -> Iterator[str]:
-    for node in (node for statement in _statements(text) for node in ast.walk(statement)):
-        if isinstance(node, ast.Import):
-            yield from (alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
-            with suppress(ImportError):
-                module = resolve_name("." * node.level + (node.module or ""), package)
-                yield from (module, *(f"{module}.{alias.name}" for alias in node.names))
+    return (name for statement in _statements(text) for name in sources.imports_in(statement, package))
 
 
 def _statements(text: bytes) -> list[ast.stmt]:
