@@ -14,6 +14,11 @@ def readable(text: str) -> str:
     return text.encode("utf-8", "backslashreplace").decode()
 
 
+def printable(text: str) -> str:
+    """The text, with escapes for what could send commands to a terminal."""
+    return "".join(it if it.isprintable() else repr(it)[1:-1] for it in text)
+
+
 def shown(value: object) -> str:
     """A value in a message for people: on one line, and not long."""
     try:

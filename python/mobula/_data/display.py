@@ -6,6 +6,8 @@ import html
 import sys
 from typing import Any
 
+from .._text import printable
+
 ROWS_MAX = 50
 CHARS_MAX = 60
 
@@ -98,5 +100,5 @@ def _cell(scalar: Any) -> str:
 
 
 def _cut(text: str) -> str:
-    shown = "".join(it if it.isprintable() else repr(it)[1:-1] for it in text[: CHARS_MAX + 1])
+    shown = printable(text[: CHARS_MAX + 1])
     return shown if len(shown) <= CHARS_MAX else shown[: CHARS_MAX - 3] + "..."

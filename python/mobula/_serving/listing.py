@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from .._text import printable
 from .deployment import NO_SERVICE, Running, ServiceError
 
 KINDS = {"Class": "class", "Asgi": "application", "Model": "model server"}
@@ -33,10 +34,10 @@ def describe(only: str | None = None) -> list[Service]:
 def table(services: list[Service]) -> str:
     if not services:
         return "no service runs; start one with `mobula serve --detach`"
-    rows = [COLUMNS, *([_printable(cell) for cell in _row(service)] for service in services)]
+    rows = [COLUMNS, *([printable(cell) for cell in _row(service)] for service in services)]
     widths = [max(map(len, column)) for column in zip(*rows)]
     lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
-    notes = [_printable(line) for service in services for line in _notes(service)]
+    notes = [printable(line) for service in services for line in _notes(service)]
     return "\n".join([*lines, *([""] if notes else []), *notes])
 
 
@@ -113,8 +114,3 @@ def _range(bounds: list[int] | None) -> str:
 def _cause(error: str) -> str:
     """A traceback ends with its cause."""
     return error.rstrip().rpartition("\n")[2]
-
-
-def _printable(text: str) -> str:
-    """Keeps a name from sending commands to the terminal."""
-    return "".join(it if it.isprintable() else repr(it)[1:-1] for it in text)
