@@ -63,7 +63,7 @@ def names(instance: Any) -> list[str]:
 
 def shown(instance: Any) -> Any:
     """Returns the result of `__getstate__`, or else the attributes."""
-    return instance.__getstate__() if _has_own(type(instance), "__getstate__") else _attributes(instance)
+    return instance.__getstate__() if _has_getstate(type(instance)) else _attributes(instance)
 
 
 def save(instance: Any, constructed: Iterable[str], given: Sequence[Handle] = ()) -> list[Buffer]:
@@ -76,7 +76,7 @@ def save(instance: Any, constructed: Iterable[str], given: Sequence[Handle] = ()
         raise SerializationError(
             f"the items of {cls.__name__} are no attributes: define `__getstate__` and `__setstate__`"
         )
-    if _has_own(cls, "__getstate__"):
+    if _has_getstate(cls):
         value = instance.__getstate__()
     elif hasattr(cls, "__setstate__"):
         value = _attributes(instance)
@@ -130,8 +130,8 @@ def _instance() -> Any:
     return _restoring.get()
 
 
-def _has_own(cls: type, name: str) -> bool:
-    return getattr(cls, name, None) is not getattr(object, name, None)
+def _has_getstate(cls: type) -> bool:
+    return getattr(cls, "__getstate__", None) is not getattr(object, "__getstate__", None)
 
 
 def _attributes(instance: Any) -> dict[str, Any]:

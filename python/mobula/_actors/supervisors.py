@@ -136,7 +136,7 @@ def kill(
     """
     if isinstance(actor, Iterable) and not isinstance(actor, str) and not restart:
         for child in reversed([*(actor.values() if isinstance(actor, Supervisor) else actor)]):
-            kill(child, restart=restart)
+            kill(child)
         return
     if isinstance(actor, KeyedHandle):
         if not restart:

@@ -7,7 +7,7 @@ Each call has two forms: `Request.wait` blocks, and awaiting the request does no
 from __future__ import annotations
 
 from base64 import b64decode
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from . import values
@@ -26,14 +26,12 @@ class Found(NamedTuple):
     has_more: bool
 
 
-def change(
-    map: str, *, remove: Sequence[str] = (), put: Mapping[str, bytes] = {}, add: Mapping[str, bytes] = {}
-) -> Request:
-    """Removes the keys with these prefixes, sets `put`, and sets `add` where no key exists, in one commit.
+def change(map: str, *, put: Mapping[str, bytes] = {}, add: Mapping[str, bytes] = {}) -> Request:
+    """Sets `put`, and sets `add` where no key exists, in one commit.
 
     The whole change may have 512 KiB.
     """
-    parts = {"remove": list(remove), "put": dict(put), "add": dict(add)}
+    parts = {"remove": [], "put": dict(put), "add": dict(add)}
     return _request(map, {"change": text_of(values.packed(parts))})
 
 

@@ -166,7 +166,7 @@ def current() -> Session:
     return session
 
 
-def cluster_session(kind: str, accepts_private: bool = False) -> Session | None:
+def cluster_session(kind: str, accepts_private: bool) -> Session | None:
     """Returns the session of this program if it has a cluster or a dashboard, and a node hosts `kind`.
 
     It joins a cluster that `init` would find, but starts no private node. With `accepts_private`, one
