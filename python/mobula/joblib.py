@@ -109,7 +109,7 @@ class MobulaBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mis
             ref._handle.when_settled(ref._handle.session.end_wait)
             ref._handle.when_settled(partial(self._call_back, callback, ref))
 
-    def _call_back(self, callback: Any, out: Any) -> None:
+    def _call_back(self, callback: Any, out: ObjectRef[Any] | MobulaError) -> None:
         # The executor refuses work while the interpreter exits.
         with suppress(RuntimeError):
             self.callbacks.submit(self._finish, callback, out)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import json
+from collections.abc import Sequence
 from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
@@ -84,7 +85,7 @@ class ActorMethod:
         key = pickling.loads(outcome[1][0]) if outcome and outcome[0] == Notice.VALUE else opened
         return self._call(mode, [key], {})
 
-    def _call(self, mode: int, args: Any, kwargs: dict[str, Any]) -> ObjectRef[Any]:
+    def _call(self, mode: int, args: Sequence[Any], kwargs: dict[str, Any]) -> ObjectRef[Any]:
         handle = self._submitter.submit(self._handle, mode, self._name, args, kwargs)
         return ObjectRef(handle, self._submitter.name)
 
@@ -148,7 +149,7 @@ def request_state(actor: ActorHandle) -> ObjectRef[Any]:
     return ObjectRef(submitter.submit(actor._mobula_handle, Mode.STATE, None, (), {}), submitter.name)
 
 
-def is_generator(function: Any) -> bool:
+def is_generator(function: object) -> bool:
     return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import os
+from collections.abc import Sequence
 from functools import cache, partial
 from typing import Any
 
@@ -75,7 +76,7 @@ class Keys:
         return {**vars(self), "methods": {}, "router": None}
 
     def _submit(
-        self, submitter: Submitter, key: str, method: str | None, args: Any, kwargs: dict[str, Any]
+        self, submitter: Submitter, key: str, method: str | None, args: Sequence[Any], kwargs: dict[str, Any]
     ) -> ObjectRef[Any]:
         session = current()
         code, digest = self.code.store(session)

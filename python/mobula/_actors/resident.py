@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Mapping, Sequence
 from functools import partial
 from time import monotonic, thread_time
 from types import CoroutineType
-from typing import Any, Callable, NamedTuple, NoReturn
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple, NoReturn
 
 from .._runtime.clock import Clock
 from .._runtime.errors import ActorExit, MobulaError
@@ -16,6 +16,10 @@ from .._runtime.session import Handle, Session
 from . import state
 from .handles import ActorHandle, Description
 from .lending import Lender
+
+if TYPE_CHECKING:
+    from .timers import Timer
+    from .topics import Subscription
 
 # A state is saved after this many calls or this time after a call, as that of an actor in Rust is.
 CHECKPOINT_CALLS = 1000
@@ -64,9 +68,9 @@ class Resident:
         self.constructed: list[str] = []
         self.is_restarted = False
         #: The timers that its constructor has set.
-        self.first_timers: list[Any] = []
+        self.first_timers: list[Timer] = []
         #: Its subscriptions by the names of their topics.
-        self.subscriptions: dict[str, Any] = {}
+        self.subscriptions: dict[str, Subscription] = {}
         self.unsaved_calls = 0
         self.is_save_due = False
         self.next_save = 0.0
@@ -95,7 +99,7 @@ class Resident:
             self.save(number)
         self.clock.start()
 
-    def call(self, number: int, function: Any, /, *args: Any, **kwargs: Any) -> Any:
+    def call(self, number: int, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Runs something that can change the state."""
         result = None
         try:

@@ -48,11 +48,11 @@ def stored(method: Method) -> Method:
     return method
 
 
-def mark_stored(function: Any) -> None:
+def mark_stored(function: Callable[..., object]) -> None:
     vars(function)["__mobula_stored__"] = True
 
 
-def is_stored(method: Any) -> bool:
+def is_stored(method: object) -> bool:
     return getattr(method, "__mobula_stored__", False) is True
 
 

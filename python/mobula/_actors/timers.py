@@ -80,7 +80,7 @@ class _Ticker:
 
 def _restore(index: int | None, is_cancelled: bool) -> Timer:
     timers = required("after").first_timers
-    timer: Timer = timers[index] if index is not None and index < len(timers) else Timer()
+    timer = timers[index] if index is not None and index < len(timers) else Timer()
     if is_cancelled:
         timer.cancel()
     return timer

@@ -9,7 +9,7 @@ from .._process.pack import MALFORMED
 from .._process.values import CallError
 from .._runtime.driver import current
 from .._runtime.errors import GetTimeoutError, SerializationError, TopicError
-from .._runtime.frames import Request, frame
+from .._runtime.frames import Buffer, Request, frame
 from .._runtime.session import Handle
 from .._runtime.waiting import BLOCKED_AFTER_S, settled
 from . import rust
@@ -45,7 +45,7 @@ def done(request: Handle) -> Handle:
     return request
 
 
-def advance(stream: Handle, count: int) -> Any:
+def advance(stream: Handle, count: int) -> bytes | list[Buffer]:
     """Returns the frame that removes messages from a stream on the node."""
     return frame(Request.TOPIC, 0, (), ADVANCE, (0, count, stream.number))
 

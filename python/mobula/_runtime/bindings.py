@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from types import FunctionType, ModuleType
+from types import CellType, FunctionType, ModuleType
 from typing import Any, Union
 
 from . import pickling
@@ -53,7 +53,7 @@ def checked(bindings: Sequence[Binding], user: str) -> list[Binding]:
 class _Cell:
     """A variable of a closure, which is read like a global."""
 
-    def __init__(self, cell: Any) -> None:
+    def __init__(self, cell: CellType) -> None:
         self.cell = cell
 
     def __getitem__(self, _name: str) -> Any:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from .._errors import MobulaError as MobulaError
 
 
@@ -67,7 +65,7 @@ class ActorExit(BaseException):
     """Ends the actor that raises it. Like `SystemExit`, it passes `except Exception`."""
 
 
-def from_node(data: Any) -> MobulaError:
+def from_node(data: bytes | memoryview) -> MobulaError:
     """Parses an error of the node: the name of a class, a space and the message."""
     name, _, message = bytes(data).decode(errors="replace").partition(" ")
     classes = {error.__name__: error for error in MobulaError.__subclasses__()}

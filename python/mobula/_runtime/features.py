@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Mapping, Sequence
+from typing import Any, Union
 
 from .env import Env, number_of
 from .frames import Notice, Request, frame
@@ -13,9 +13,16 @@ from .session import Handle, Outcome, Session
 
 DONE: Outcome = Notice.READY, ()
 
+#: What serde reads as an enum or a struct: the name of a variant, `{name: content}`, or fields.
+Serialized = Union[str, Mapping[str, object]]
+
 
 def ask(
-    session: Session, feature: str, request: Any = None, code: Sequence[bytes] = (), env: Env | None = None
+    session: Session,
+    feature: str,
+    request: object = None,
+    code: Sequence[bytes] = (),
+    env: Env | None = None,
 ) -> Any:
     """Sends a request with some pickles, and returns its answer. An interrupt cancels it."""
     handle = send(session, feature, request, code, env)
@@ -26,7 +33,11 @@ def ask(
 
 
 def send(
-    session: Session, feature: str, request: Any, code: Sequence[bytes] = (), env: Env | None = None
+    session: Session,
+    feature: str,
+    request: object,
+    code: Sequence[bytes] = (),
+    env: Env | None = None,
 ) -> Handle:
     """Like `ask`, but returns at once."""
     stored = [Handle(session) for _ in code]

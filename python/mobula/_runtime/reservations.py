@@ -155,7 +155,7 @@ def _reserve(
     return Reservation(_ask({"reserve": request}), bundles, layout, priority, name)
 
 
-def _ask(request: Any) -> Any:
+def _ask(request: features.Serialized) -> Any:
     return features.ask(current(), "reservations", request)
 
 

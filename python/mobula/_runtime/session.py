@@ -104,7 +104,7 @@ class Session:
         for channel in self.channels.copy():
             channel.close()
 
-    def ask_driver(self, topic: str, question: Any) -> Any:
+    def ask_driver(self, topic: str, question: object) -> Any:
         """Returns the answer of `Driver.answer`."""
         return pickle.loads(self.ask(Request.ASK, pickle.dumps((topic, question), 4)).answer()[0])
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import pickle
 import warnings
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from hashlib import blake2b
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from . import pickling, sources
 from .bindings import Binding, bindings_of, checked, is_rebound
@@ -24,6 +24,9 @@ from .objects import ObjectRef, store
 from .options import Options
 from .session import Handle, Session
 from .signatures import Signature
+
+if TYPE_CHECKING:
+    from .._actors.resident import Construction
 
 LARGE_CODE_BYTES = 16 << 20
 
@@ -69,7 +72,13 @@ class Submitter:
         self.plans: dict[tuple[bytes, int], Handle] = {}
 
     def submit(
-        self, first: Handle, mode: int, target: Any, args: Any, kwargs: dict[str, Any], *more: Handle
+        self,
+        first: Handle,
+        mode: int,
+        target: Any,
+        args: Sequence[Any],
+        kwargs: dict[str, Any],
+        *more: Handle,
     ) -> Handle:
         """Sends a call whose first input is its code or its actor. `more` inputs follow that."""
         session, inputs = first.session, [first, *more]
@@ -105,7 +114,9 @@ class Submitter:
         first.mark_read()
         return handle
 
-    def store_constructor(self, code: Handle, target: Any, args: Any, kwargs: Any) -> list[Handle]:
+    def store_constructor(
+        self, code: Handle, target: Construction, args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> list[Handle]:
         """Returns the inputs with which each run of an actor calls its constructor."""
         session, inputs = code.session, [code]
         header = sources.digest(may_unload=True), Mode.CONSTRUCT, target, self.name, session.depth

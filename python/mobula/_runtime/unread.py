@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Any
 
 from . import raised
 from .frames import Notice
+from .handle import Value
 from .notes import note
 
 # What follows from the program's own `cancel` or `shutdown`.
@@ -18,13 +18,13 @@ class Unread:
     """The failures that have not been read yet, by the number of their handle."""
 
     def __init__(self) -> None:
-        self.failures: dict[int, tuple[str, int, Any]] = {}
+        self.failures: dict[int, tuple[str, int, bytes]] = {}
         #: The handles of the actors that this process has killed.
         self.killed: set[int] = set()
         # Only the first failure of a name and a class is printed.
         self.counts: Counter[tuple[str, str]] = Counter()
 
-    def add(self, number: int, name: str, callee: int, kind: int, values: Sequence[Any]) -> None:
+    def add(self, number: int, name: str, callee: int, kind: int, values: Sequence[Value]) -> None:
         data = bytes(values[0][0])
         if kind == Notice.RAISED or not (data.startswith(INTENDED) or callee in self.killed):
             self.failures[number] = name, kind, data
