@@ -37,7 +37,7 @@ class Sent:
         return pickle.loads, (self.data,)
 
 
-def is_application(target: Any) -> bool:
+def is_application(target: Callable[..., object]) -> bool:
     function = target if inspect.isroutine(target) else type(target).__call__
     return inspect.iscoroutinefunction(function) and len(inspect.signature(target).parameters) == 3
 

@@ -8,12 +8,15 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .._process.log import RecordPrinter
 from .files import WRONG_INTERFACE, ClassFile, load_version
+
+if TYPE_CHECKING:
+    from .internal import Application, Message, Receive, Send
 
 # `features/serve/src/python/servers.rs` asks for it.
 HEALTH_PATH = "/.mobula/health"
@@ -107,10 +110,10 @@ def _application(version: ClassFile) -> Any:
     return app
 
 
-def _behind_listener(app: Any, *, has_tls: bool) -> Any:
+def _behind_listener(app: Application, *, has_tls: bool) -> Application:
     """Shows the application the client and the scheme of the listener, and answers health checks."""
 
-    async def handle(scope: dict[str, Any], receive: Any, send: Any) -> None:
+    async def handle(scope: Message, receive: Receive, send: Send) -> None:
         client = _take_client(scope.get("headers", []))
         if client is not None:
             host, _, port = client.rpartition(":")
@@ -120,7 +123,7 @@ def _behind_listener(app: Any, *, has_tls: bool) -> Any:
         elif scope.get("path") == HEALTH_PATH:
             return await _answer_check(send)
 
-        def send_and_note(message: dict[str, Any]) -> Any:
+        def send_and_note(message: Message) -> Awaitable[None]:
             if message["type"] == "http.response.body" and not message.get("more_body"):
                 _background.add(send)
             return send(message)
@@ -146,7 +149,7 @@ def _take_client(headers: list[tuple[bytes, bytes]]) -> str | None:
     return None
 
 
-async def _answer_check(send: Any) -> None:
+async def _answer_check(send: Send) -> None:
     """An answer shows that the event loop runs, and that hung handlers have not taken all threads."""
     # Background tasks can occupy the threads for any time.
     if not _background and (threads := sys.modules.get("anyio.to_thread")) is not None:

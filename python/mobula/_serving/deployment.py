@@ -138,7 +138,7 @@ class Running:
         self._token = (status.get("token") or "") if self._interface == "Class" else ""
         return self
 
-    def _change(self, action: Any, version: Version) -> None:
+    def _change(self, action: features.Serialized, version: Version) -> None:
         # What a file defines is known only to the replicas, which refuse the wrong thing themselves.
         is_unknown = isinstance(version.code, ClassFile) and self._interface != "Model"
         if version.interface != self._interface and not is_unknown:
@@ -163,8 +163,8 @@ class Running:
             return NO_SERVICE in str(error)
         return False
 
-    def _ask(self, action: Any, version: Version | None = None) -> Any:
-        request = {"name": self.name, "action": action}
+    def _ask(self, action: features.Serialized, version: Version | None = None) -> Any:
+        request: dict[str, object] = {"name": self.name, "action": action}
         if version:
             request.update(command=version.command, variables=version.variables)
             if given := self._given(version):

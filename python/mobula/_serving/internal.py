@@ -12,7 +12,7 @@ import hmac
 import os
 import pickle
 import zlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from functools import partial
 from typing import Any, Callable, NamedTuple
 
@@ -33,11 +33,20 @@ PIECE_BYTES_MAX = 256 << 10
 # How many messages an application may send before the first of them has been taken.
 MESSAGES_AHEAD_MAX = 4
 
+# The types of ASGI.
+Message = dict[str, Any]
+Receive = Callable[[], Awaitable[Message]]
+Send = Callable[[Message], Awaitable[None]]
+Application = Callable[[Message, Receive, Send], Awaitable[None]]
+
+#: A class, the arguments of its constructor, and the resolved annotations of its methods.
+SentClass = tuple[type, Sequence[Any], Mapping[str, Any], dict[str, dict[str, Any]]]
+
 
 class Internal(NamedTuple):
     """Marks the code of a version as that of an internal service."""
 
-    code: Any
+    code: SentClass
     #: A `TokenOfReplica` in a script, and a text once a replica has unpickled it.
     token: Any
 
@@ -64,7 +73,7 @@ class InternalEndpoint(Endpoint):
             raise HttpError(422, f"the arguments do not fit the parameters ({', '.join(self.types)})")
         return self.checked({**named, **kwargs})
 
-    def result(self, value: Any) -> Any:
+    def result(self, value: Any) -> dict[str, str]:
         return pack_pickle(pickling.standalone(value, "the result"), self.token)
 
 
@@ -108,21 +117,21 @@ def _verified(text: str, token: str) -> bytes:
     return data
 
 
-async def _response(app: Any, scope: dict[str, Any], body: bytes) -> AsyncIterator[dict[str, Any]]:
+async def _response(app: Application, scope: Message, body: bytes) -> AsyncIterator[Message]:
     """Runs an ASGI application for one request of a `Router`, and yields the messages that it sends."""
     import asyncio
 
     unread = [{"type": "http.request", "body": body}]
-    sent: asyncio.Queue[dict[str, Any] | None] = asyncio.Queue()
+    sent: asyncio.Queue[Message | None] = asyncio.Queue()
     room, is_complete = asyncio.Semaphore(MESSAGES_AHEAD_MAX), asyncio.Event()
 
-    async def receive() -> dict[str, Any]:
+    async def receive() -> Message:
         if unread:
             return unread.pop()
         await is_complete.wait()
         return {"type": "http.disconnect"}
 
-    async def send(message: dict[str, Any]) -> None:
+    async def send(message: Message) -> None:
         for piece in _pieces(message):
             await room.acquire()
             sent.put_nowait(piece)
@@ -140,11 +149,11 @@ async def _response(app: Any, scope: dict[str, Any], body: bytes) -> AsyncIterat
         running.cancel()
 
 
-def ends_response(message: dict[str, Any]) -> bool:
+def ends_response(message: Message) -> bool:
     return message["type"] == "http.response.body" and not message.get("more_body")
 
 
-def _pieces(message: dict[str, Any]) -> list[dict[str, Any]]:
+def _pieces(message: Message) -> list[Message]:
     if message["type"] != "http.response.body":
         return [message]
     body = message.get("body", b"")

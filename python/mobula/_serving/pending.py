@@ -146,7 +146,7 @@ class ServiceStream:
         return self._value(self._outcomes.popleft())
 
 
-def send(name: str, call: Any, *large: bytes) -> Handle:
+def send(name: str, call: features.Serialized, *large: bytes) -> Handle:
     return features.send(current(), "services", {"name": name, "action": {"Call": call}}, large)
 
 

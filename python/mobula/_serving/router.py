@@ -11,13 +11,11 @@ from typing import Any
 from .answers import encode
 from .calls import service
 from .deployment import ServiceError
-from .internal import ends_response
+from .internal import Message, Receive, Send, ends_response
 from .marks import HttpError
 
 # What describes a request. The rest of a scope belongs to the server of the router.
 SCOPE_KEYS = "type asgi http_version method scheme path raw_path query_string headers client server".split()
-
-Message = dict[str, Any]
 
 
 class Router:
@@ -72,7 +70,7 @@ class Router:
 
 
 class _Response:
-    def __init__(self, send: Any) -> None:
+    def __init__(self, send: Send) -> None:
         self._send = send
         self.has_begun = self.is_complete = False
 
@@ -98,7 +96,7 @@ class _Response:
         await self.send({"type": "http.response.body", "body": body.encode()})
 
 
-async def _body(receive: Any) -> bytes | None:
+async def _body(receive: Receive) -> bytes | None:
     """Returns None if the client has left."""
     pieces = []
     while (message := await receive())["type"] == "http.request":

@@ -26,7 +26,8 @@ class SentReplica(Replica):
                 raise MobulaError("the node of the script has not passed the token on: upgrade that node")
             # What the replica starts in its turn must not carry the token along.
             os.environ.pop(TOKEN_VARIABLE, None)
-            sent, self.token, Failures.pack = sent.code, sent.token, partial(pack_error, sent.token)
+            self.token, Failures.pack = sent.token, partial(pack_error, sent.token)
+            sent = sent.code
         if isinstance(sent, ClassFile):
             self._load(sent)
             return

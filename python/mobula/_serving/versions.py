@@ -14,7 +14,7 @@ from .._runtime.session import Session
 from .._runtime.signatures import Signature
 from .applications import Sent, is_application
 from .files import ClassFile
-from .internal import TOKEN_VARIABLE, Internal, TokenOfReplica
+from .internal import TOKEN_VARIABLE, Internal, SentClass, TokenOfReplica
 from .methods import resolved
 from .replica import public_methods
 
@@ -28,7 +28,7 @@ class Version(NamedTuple):
     name: str
     #: `Class`, `Asgi` or `Model`.
     interface: str
-    code: Any
+    code: SentClass | ClassFile | Sent | Internal | None
     command: Sequence[str] = ()
     #: Secrets for the environment of the replicas, which must not be part of the pickle.
     variables: Mapping[str, str] = {}
