@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 from .._runtime import declared
 
 if TYPE_CHECKING:
+    from .._streams.parts import Part
     from .entities import Entity
     from .workflows import Workflow
 
@@ -18,7 +19,7 @@ class DeclaredStream(NamedTuple):
     module: str
     #: What the node gets, and the code to which that refers by number.
     description: dict[str, Any]
-    parts: list[Any]
+    parts: list[Part]
 
 
 streams: dict[str, DeclaredStream] = {}

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException, HTTPResponse
-from typing import Any, Optional
+from typing import TYPE_CHECKING, Any, Optional
 from urllib.parse import quote
 
 from .._errors import MobulaError
@@ -17,6 +17,9 @@ from .._openai_client import ModelServer, NoAnswer, chunks, locate
 from .attempts import StepRun, current_step
 from .errors import Fatal
 from .providers import Failure, TextWriter, charge, check_finish, default_timeout, joined, most_tokens
+
+if TYPE_CHECKING:
+    from ..llm import Model
 
 # The timeout of the step cannot interrupt a thread that is still connecting.
 CONNECT_S_MAX = 60.0
@@ -54,7 +57,7 @@ class Completion:
 class Chat:
     def __init__(
         self,
-        server: Any,
+        server: Model | str,
         api_key: str | None,
         messages: Sequence[Mapping[str, Any]] | str,
         max_tokens: int | None,
@@ -121,7 +124,7 @@ class Chat:
         return server, connection
 
 
-def _limit(max_tokens: Any, max_completion_tokens: Any) -> tuple[str, int]:
+def _limit(max_tokens: int | None, max_completion_tokens: int | None) -> tuple[str, int]:
     """Returns the name and the value of the field that limits the answer."""
     if (max_tokens is None) == (max_completion_tokens is None):
         raise TypeError("`flow.chat` needs one limit: either `max_tokens` or `max_completion_tokens`")

@@ -13,6 +13,7 @@ from typing import IO, Any, Callable, Generic
 
 from .._process.values import Unsendable
 from .._runtime.driver import find_binary
+from .._runtime.features import Serialized
 from .._runtime.hints import T
 from .._runtime.node import why_missing
 from . import apps, values
@@ -86,7 +87,7 @@ class CrashTest(Generic[T]):
         if not isinstance(workflow, Workflow) or workflow.function is None:
             raise TypeError(f"a crash test needs a function with `@mobula.workflow`, not {workflow!r}")
         self._workflow, self._mocks = workflow, dict[str, Callable[..., Any]]()
-        self._script: list[tuple[int, Any]] = []
+        self._script: list[tuple[int, Serialized]] = []
         self._test = {
             "kind": workflow.kind,
             "input": workflow.encode_input(input),
@@ -145,7 +146,7 @@ class CrashTest(Generic[T]):
             raise AssertionError(f"no step with the name {name!r} has run, so its mock was not used")
         return points
 
-    def _add(self, after: Duration, action: Any) -> CrashTest[T]:
+    def _add(self, after: Duration, action: Serialized) -> CrashTest[T]:
         self._script.append((milliseconds(after, "after"), action))
         return self
 

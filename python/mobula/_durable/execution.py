@@ -13,7 +13,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Iterable, Sequence
 from contextlib import suppress
-from typing import Any, Callable, NoReturn
+from typing import TYPE_CHECKING, Any, Callable, NoReturn
 
 from .._runtime.errors import SerializationError
 from . import locations, values
@@ -26,6 +26,9 @@ from .loop import Loop, Timer, log
 from .randomness import Draws
 from .step_errors import lost_class, record_of, step_failure
 from .steps import NO_OPTIONS, Options, Step, milliseconds
+
+if TYPE_CHECKING:
+    from .._runtime.features import Serialized
 
 # How often the tasks of a workflow are cancelled when it leaves memory.
 UNLOAD_ROUNDS = 100
@@ -67,9 +70,9 @@ class Execution:
         self.new_patches: list[str] = []
         self.abandoned: list[int] = []
         self.withdrawn: list[int] = []
-        self.notes: list[Any] = []
+        self.notes: list[Serialized] = []
         self.publishing: dict[str, bytes] = {}
-        self.end: Any = None
+        self.end: Serialized | None = None
         #: The steps that the node has cancelled. Their tasks learn of it after the function itself.
         self.held: list[asyncio.Future[Any]] = []
         self.cancellations = Cancellations(self)
@@ -211,7 +214,7 @@ class Execution:
     def get_stuck(self, reason: str, remedy: str = CORRECT_IT) -> None:
         self.end = self.end or {"Stuck": f"{reason}\n{remedy}"}
 
-    def _note(self, note: Any) -> None:
+    def _note(self, note: Serialized) -> None:
         self.notes.append(note)
 
     def _reach(self, step: Step) -> None:
@@ -339,7 +342,7 @@ class Execution:
 
     def _check_outcome(self) -> None:
         try:
-            self.outcome: Any = {"Completed": self.main.result()}
+            self.outcome: Serialized = {"Completed": self.main.result()}
         except BaseException as error:
             if isinstance(error, asyncio.CancelledError) and self.is_cancelled:
                 self.outcome = "Cancelled"

@@ -6,6 +6,7 @@ from base64 import b64decode
 from collections.abc import AsyncIterator, Generator, Iterator, Mapping
 from typing import Any, Generic, NamedTuple
 
+from .._runtime.features import Serialized
 from .._runtime.hints import T
 from . import values
 from .errors import WorkflowError
@@ -155,7 +156,7 @@ class WorkflowHandle(Generic[T]):
     def __repr__(self) -> str:
         return f"WorkflowHandle({self.kind!r}, {self.id!r})"
 
-    def _request(self, action: Any) -> Request:
+    def _request(self, action: Serialized) -> Request:
         return Request(self.kind, self.id, action)
 
     def _start(self, input: bytes, budget: dict[str, int]) -> Request:

@@ -35,7 +35,9 @@ class Host:
             declared.append({"Entity": {"kind": kind}})
         return declared
 
-    def turn(self, execution: int, begin: dict[str, Any] | None, events: list[Any]) -> Any:
+    def turn(
+        self, execution: int, begin: dict[str, Any] | None, events: list[Any]
+    ) -> dict[str, Any] | Unsendable:
         if begin is not None:
             self.executions[execution] = self._begin(**begin)
         found = self.executions.get(execution)
@@ -45,11 +47,11 @@ class Host:
             self._watch(found, found.tell, event)
         return found.report()
 
-    def check(self, execution: int, step: int, value: bytes) -> Any:
+    def check(self, execution: int, step: int, value: bytes) -> str | Unsendable | None:
         found = self.executions.get(execution)
         return _unloaded() if found is None else found.refusal_of(step, bytes(value))
 
-    async def settle(self, execution: int, step: int, value: bytes) -> Any:
+    async def settle(self, execution: int, step: int, value: bytes) -> dict[str, Any] | Unsendable:
         found = self.executions.get(execution)
         if found is None:
             return _unloaded()
@@ -82,7 +84,9 @@ class Host:
         if (found := self.executions.pop(execution, None)) is not None:
             self._watch(found, found.unload)
 
-    async def handle(self, kind: str, key: str, state: bytes | None, invocation: dict[str, Any]) -> Any:
+    async def handle(
+        self, kind: str, key: str, state: bytes | None, invocation: dict[str, Any]
+    ) -> dict[str, Any]:
         owner.set(f"{kind}/{key}")
         stored = None if state is None else bytes(state)
         return await transactions.handle(

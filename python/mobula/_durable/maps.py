@@ -10,6 +10,7 @@ from base64 import b64decode
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from .._runtime.features import Serialized
 from . import values
 from .entities import ERRORS
 from .limits import checked_name
@@ -51,5 +52,5 @@ def clear(map: str) -> Request:
     return _request(map, "clear")
 
 
-def _request(map: str, action: object) -> Request:
+def _request(map: str, action: Serialized) -> Request:
     return Request(KIND, checked_name(map, "the name of a map"), action, ERRORS)

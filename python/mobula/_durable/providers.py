@@ -71,7 +71,7 @@ class ModelOptions:
         if self.pauses is not None:
             checked_pauses(self.pauses)
 
-    def for_step(self, request: Any, max_tokens: int) -> dict[str, Any]:
+    def for_step(self, request: object, max_tokens: int) -> dict[str, Any]:
         """The arguments of `flow.options` for the step that sends this request. See `most_tokens`."""
         pauses = {} if self.pauses is None else {"pauses": self.pauses}
         return {
@@ -162,7 +162,7 @@ def default_timeout(max_tokens: int) -> float:
     return TIMEOUT_S + max_tokens * TIMEOUT_S_PER_TOKEN
 
 
-def most_tokens(request: Any) -> int:
+def most_tokens(request: object) -> int:
     """What to reserve for a request, given as plain values or as their JSON in bytes.
 
     No token of a text is shorter than a byte. Images and sounds in Base64 count for much less.

@@ -16,10 +16,13 @@ from collections.abc import Iterable
 from functools import wraps
 from hashlib import shake_256
 from types import FrameType, ModuleType
-from typing import Any, Callable
+from typing import TYPE_CHECKING, Any, Callable
 
 from . import locations
 from .loop import running_owner
+
+if TYPE_CHECKING:
+    from .._runtime.features import Serialized
 
 SEED_BYTES = 16
 OWN_CODE = ""
@@ -29,7 +32,10 @@ class Draws:
     """The random values of one run of a workflow's code."""
 
     def __init__(
-        self, seeds: Iterable[tuple[int, str]], next_step: Callable[[], int], record: Callable[[Any], None]
+        self,
+        seeds: Iterable[tuple[int, str]],
+        next_step: Callable[[], int],
+        record: Callable[[Serialized], None],
     ) -> None:
         self._seeds, self._next_step, self._record = dict(seeds), next_step, record
         self._step, self._counts, self._generators = 0, Counter[str](), dict[str, random.Random]()

@@ -43,7 +43,9 @@ OF_WORKFLOWS: Errors = {
 class Request:
     """A request that has been sent to the node. Either `wait` for its answer or await it."""
 
-    def __init__(self, kind: str, id: str, action: Any, errors: Errors = OF_WORKFLOWS) -> None:
+    def __init__(
+        self, kind: str, id: str, action: features.Serialized, errors: Errors = OF_WORKFLOWS
+    ) -> None:
         if isinstance(loop := asyncio._get_running_loop(), Loop):
             loop.owner.refuse(f"a handle of {kind!r}")
         if apps.is_crash_test:

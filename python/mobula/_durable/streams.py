@@ -10,6 +10,7 @@ from base64 import b64decode
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, Callable, NamedTuple
 
+from .._runtime.features import Serialized
 from . import values
 from .errors import WorkflowError
 from .requests import Request, check_may_block
@@ -17,7 +18,7 @@ from .requests import Request, check_may_block
 POSITION_MAX = 2**64 - 1
 KEEP_ALIVE = b": keep-alive\n\n"
 
-Send = Callable[[Any], Request]
+Send = Callable[[Serialized], Request]
 
 
 class StreamEvent(NamedTuple):

@@ -51,7 +51,7 @@ NO_ROOM = Mismatch(
     "is so near the limit of its size that time zones, unset fields and attributes are left out"
 )
 
-Warn = Callable[[str], Any]
+Warn = Callable[[str], object]
 
 
 class _Checked(NamedTuple):

@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 from functools import cached_property
 from typing import Any, Callable, Generic, Literal, TypeVar, Union
 
+from .._runtime.features import Serialized
 from . import apps, values
 from .errors import WorkflowIdTaken
 from .flow import UNSTATED, Flow
@@ -185,7 +186,7 @@ class Workflow(Generic[Input, Output]):
         """
         self._change_schedule(name, {"backfill": {"from": unix_ms(start), "to": unix_ms(end)}})
 
-    def _change_schedule(self, name: str, change: Any) -> None:
+    def _change_schedule(self, name: str, change: Serialized) -> None:
         Request(self.kind, checked_name(name, "the name of a schedule"), {"change_schedule": change}).wait()
 
     def __call__(self, *args: Any, **kwargs: Any) -> None:

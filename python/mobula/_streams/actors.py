@@ -112,7 +112,7 @@ class Context:
                 field._seal(max(ends))
 
 
-def check_class(cls: Any) -> None:
+def check_class(cls: type) -> None:
     """Raises `TypeError` unless a stage can have this class."""
     if not isinstance(cls, type) or not dataclasses.is_dataclass(cls) or not hasattr(cls, "handle"):
         raise TypeError(
@@ -138,7 +138,7 @@ def check_new_state(cls: type) -> None:
         raise TypeError(f"a new {cls.__name__} cannot be stored: {error}: declare its type") from None
 
 
-def check_function(function: Any, what: str, *parameters: str) -> None:
+def check_function(function: object, what: str, *parameters: str) -> None:
     """Raises `TypeError` unless a call with such arguments does the work of this function."""
     tests = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
     if not callable(function) or any(test(function) for test in tests):

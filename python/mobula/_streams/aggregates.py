@@ -69,7 +69,7 @@ def list_of(field: str) -> Aggregate:
     return _of("collect", field)
 
 
-def check_own(name: str, cls: Any) -> None:
+def check_own(name: str, cls: type) -> None:
     """Raises `TypeError` unless this is a class that can be an aggregate."""
     methods = {"add": ["event"], "merge": ["other"], "result": []}
     if not (

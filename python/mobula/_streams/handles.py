@@ -181,7 +181,7 @@ def find(name: str) -> StreamHandle:
     return StreamHandle(name)
 
 
-def ask(request: Any, *code: bytes) -> Any:
+def ask(request: features.Serialized, *code: bytes) -> Any:
     try:
         answer = features.ask(current(), "streams", request, code)
     except MobulaError as error:

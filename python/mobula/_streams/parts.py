@@ -9,7 +9,7 @@ import json
 import os
 from collections.abc import Iterable, Sequence
 from itertools import repeat
-from typing import Any, Callable, ClassVar, Union
+from typing import TYPE_CHECKING, Any, Callable, ClassVar, Union
 
 from msgspec import Struct
 
@@ -19,6 +19,9 @@ from .cursor import Cursor
 from .errors import StreamStuck, explained, is_passing
 from .events import encode_plain
 from .marks import marks
+
+if TYPE_CHECKING:
+    from .typed import EventClass
 
 #: The name of a field of the event, or a function of the event.
 Getter = Union[str, Callable[[Any], Any]]
@@ -51,7 +54,7 @@ class Part:
     """Stands for `runner(*args, cursor)`. The node knows it by its number."""
 
     #: The declared classes of the events that it gets.
-    classes: Sequence[Any] = ()
+    classes: Sequence[EventClass] = ()
 
     def __init__(self, runner: Callable[..., Any], *args: Any) -> None:
         self.runner, self.args = runner, args
@@ -66,7 +69,7 @@ def getter_part(getter: Getter, purpose: str) -> Part | str:
     return getter if isinstance(getter, str) else function_part(getter, purpose)
 
 
-def numbered(definition: Any) -> tuple[Any, list[Part]]:
+def numbered(definition: dict[str, Any]) -> tuple[dict[str, Any], list[Part]]:
     """Returns a definition as the node gets it, and its parts."""
     parts: list[Part] = []
 

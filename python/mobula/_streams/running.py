@@ -15,6 +15,7 @@ from .._runtime import declared, parcel
 from .._runtime.driver import current
 from .._runtime.env import Path
 from .._runtime.environment import Setup
+from .._runtime.session import Session
 from .._serving import deployment
 from .aggregates import OwnAggregates
 from .declared import with_versions
@@ -82,7 +83,7 @@ def declare(name: str, source: dict[str, Any], calls: Calls, http: dict[str, Any
     apps.declare_stream(name, apps.DeclaredStream(next(importing, "__main__"), *numbered(stream)))
 
 
-def _stop(handle: StreamHandle, session: Any, pid: int) -> None:
+def _stop(handle: StreamHandle, session: Session, pid: int) -> None:
     if session.ended or os.getpid() != pid:
         return
     # A script that has never asked for the status would not see its warnings.
@@ -91,7 +92,9 @@ def _stop(handle: StreamHandle, session: Any, pid: int) -> None:
     ask({"stop": handle.name})
 
 
-def _packed(name: str, source: dict[str, Any], calls: Calls, services: ExitStack) -> tuple[Any, bytes]:
+def _packed(
+    name: str, source: dict[str, Any], calls: Calls, services: ExitStack
+) -> tuple[dict[str, Any], bytes]:
     declared.check_not_importing()
     Location.directory = ask("directory")
     definition, parts = numbered(_definition(name, source, calls, services))
@@ -102,7 +105,9 @@ def _packed(name: str, source: dict[str, Any], calls: Calls, services: ExitStack
     return definition, parcel.pack((parts, annotations), "the stream", setup)
 
 
-def _definition(name: str, source: dict[str, Any], calls: Calls, services: ExitStack | None) -> Any:
+def _definition(
+    name: str, source: dict[str, Any], calls: Calls, services: ExitStack | None
+) -> dict[str, Any]:
     """A script starts the `services` of its classes now. Those of an app are left to its workers."""
     source, calls = with_classes(source, calls)
     for index, call in enumerate(calls):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, Union
 
 from msgspec import NODEFAULT
 from msgspec import inspect as kinds
@@ -29,6 +29,9 @@ SCALARS: dict[type, str] = {
     kinds.UUIDType: "uuid",
 }
 
+#: The type of a value as the node reads it, such as `"text"` or `{"list": "text"}`.
+Shape = Union[str, dict[str, object]]
+
 
 class Description:
     """Raises `TypeError` unless every source can hold the values of the class."""
@@ -48,7 +51,7 @@ class Description:
         self._open: list[type] = []
         self.shape = self._shape(kind, cls.__name__)
 
-    def _shape(self, kind: kinds.Type, name: str) -> Any:
+    def _shape(self, kind: kinds.Type, name: str) -> Shape:
         if type(kind) in SCALARS:
             return SCALARS[type(kind)]
         if isinstance(kind, kinds.Metadata):
@@ -131,7 +134,7 @@ def _besides_none(union: kinds.UnionType, name: str) -> kinds.Type:
     return first
 
 
-def _choice(values: Iterable[Any], name: str) -> Any:
+def _choice(values: Iterable[object], name: str) -> Shape:
     types = set(map(type, values))
     shape = {frozenset([str]): "text", frozenset([int]): "integer"}.get(frozenset(types - {type(None)}))
     if shape is None:

@@ -49,7 +49,7 @@ class Codec(NamedTuple):
 class StateCodec:
     """Stores the states of one type, one at a time. Raises `TypeError` if the type has no stored form."""
 
-    def __init__(self, kind: Any) -> None:
+    def __init__(self, kind: type) -> None:
         #: The dataclasses that have a codec, so that one can refer to itself.
         self.begun: dict[type, Codec] = {}
         # These two belong to the state that is being loaded or dumped.
@@ -81,7 +81,7 @@ class StateCodec:
         return self._codec.load(stored), Kept.of(self.reading.records)
 
 
-def codec_of(kind: Any) -> StateCodec:
+def codec_of(kind: type) -> StateCodec:
     return StateCodec(kind)
 
 

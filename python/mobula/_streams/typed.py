@@ -18,7 +18,7 @@ from .errors import StreamError
 from .events import decode
 from .models import constructed, is_model, validated, values_of
 from .parts import Function, Part
-from .shapes import Description
+from .shapes import Description, Shape
 
 #: After these steps, the events are no longer those of the source.
 REPLACING = {"ask", "by", "declared", "flat_map", "map"}
@@ -63,7 +63,7 @@ class EventClass:
         return msgspec.convert(event, self.cls, str_keys=True, dec_hook=constructed)
 
 
-def declaration(cls: type) -> tuple[Any, Part]:
+def declaration(cls: type) -> tuple[Shape, Part]:
     """Returns what the node needs for `typed`: the shape, and the function that checks an event."""
     try:
         description = Description(cls)
@@ -73,7 +73,9 @@ def declaration(cls: type) -> tuple[Any, Part]:
     return description.shape, Part(Function, EventClass(cls, description), "typed")
 
 
-def with_classes(source: dict[str, Any], calls: Sequence[dict[str, Any]]) -> tuple[Any, list[Any]]:
+def with_classes(
+    source: dict[str, Any], calls: Sequence[dict[str, Any]]
+) -> tuple[dict[str, Any], list[dict[str, Any]]]:
     """Returns a definition in which each part that gets the events of the source knows their classes."""
     classes = _distinct(_classes_of(source))
     if not classes:
