@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, Union
+from typing import Any, Callable, Union
 
 from ._data import combining, lakes
 from ._data.combining import DATAFUSION_VERSION_MIN as DATAFUSION_VERSION_MIN
@@ -232,7 +232,7 @@ def _read(
     return Pipeline({"Files": files}, () if columns is None else ({"Columns": _listed(columns)},))
 
 
-def _decoded(kind: str, path: Paths, name: str, make: Any) -> Pipeline:
+def _decoded(kind: str, path: Paths, name: str, make: Callable[..., Function]) -> Pipeline:
     stage = Stage(
         name,
         (make,),

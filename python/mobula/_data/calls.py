@@ -79,7 +79,7 @@ class Caller:
             time.sleep(_pause(attempt))
 
 
-def is_async(function: Any) -> bool:
+def is_async(function: object) -> bool:
     return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
 
 

@@ -10,12 +10,17 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from importlib.util import find_spec
-from typing import Any, Callable, Union
+from typing import TYPE_CHECKING, Any, Callable, Union
 
 from .._runtime import parcel
 from .._runtime.environment import Setup
 from .._runtime.errors import MobulaError, SerializationError
 from .._runtime.version import version_of
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+    from .lakes import Reader
 
 Function = Callable[[Any], Any]
 
@@ -57,14 +62,14 @@ Step = Union[Stage, "dict[str, Any]"]
 class Attached:
     """A table that goes to the node in a file."""
 
-    table: Any = field(repr=False)
+    table: pa.Table = field(repr=False)
 
 
 @dataclass(frozen=True, eq=False)
 class Scanned:
     """A reader for `scan.py`, which goes to the node in a file."""
 
-    reader: Any = field(repr=False)
+    reader: Reader = field(repr=False)
 
     def pickled(self) -> bytes:
         """The reader comes last, because loading it imports its package, which the plan does not need."""

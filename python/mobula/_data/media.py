@@ -39,7 +39,7 @@ def audio(rate: int, bytes_max: int) -> RowWise:
     return RowWise("map_rows", decode, pa.schema({"path": pa.string(), "samples": pa.list_(pa.float32())}))
 
 
-def video(every: float, size: tuple[int, int] | None, bytes_max: int) -> Any:
+def video(every: float, size: tuple[int, int] | None, bytes_max: int) -> RowWise:
     def decode(row: dict[str, Any]) -> Iterator[dict[str, Any]]:
         total = 0
         for number, frame in enumerate(_frames(row["bytes"], every)):

@@ -9,8 +9,9 @@ import warnings
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Any, Callable
+from typing import TYPE_CHECKING, Any, Callable
 
+from .._runtime.features import Serialized
 from .._runtime.options import parse_bytes
 from . import lakes
 from .combining import Combining
@@ -19,6 +20,9 @@ from .display import Preview, ProgressBar
 from .kept import KeptFolder
 from .running import Options, Path, Run
 from .stages import listed, whole
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 WARNINGS_MAX = 100
 # A stream of Arrow has one schema. After stages, so many bytes are read to find it.
@@ -271,7 +275,7 @@ class Pipeline(Combining):
         with closing(stored._tables({"Rows": {"start": 0}}, {"memory": memory})) as tables:
             return write.commit(tables, parse_bytes(memory))
 
-    def _write(self, folder: Path, layout: Any, options: dict[str, Any]) -> Report:
+    def _write(self, folder: Path, layout: Serialized, options: dict[str, Any]) -> Report:
         if options.get("append") and isinstance(self.source.get("Files", {}).get("path"), KeptFolder):
             remedy = "call `materialize(folder, append=True)`"
             raise PipelineError(f"`append` would take all rows of a temporary result for new ones: {remedy}")
@@ -290,16 +294,16 @@ class Pipeline(Combining):
             raise TypeError(f"there is no option `{min(unknown)}` here")
         return Run(self.source, self.stages, Options(**options), request)
 
-    def _table(self, action: Any, options: dict[str, Any]) -> Any:
+    def _table(self, action: Serialized, options: dict[str, Any]) -> pa.Table:
         from .tables import joined
 
         return joined(list(self._tables(action, options)))
 
-    def _tables(self, action: Any, options: dict[str, Any]) -> Generator[Any, None, None]:
+    def _tables(self, action: Serialized, options: dict[str, Any]) -> Generator[pa.Table, None, None]:
         return _tables_of(self._run({"action": action}, options))
 
 
-def _tables_of(run: Run) -> Generator[Any, None, None]:
+def _tables_of(run: Run) -> Generator[pa.Table, None, None]:
     from .tables import pa
 
     count = 0

@@ -18,10 +18,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib import import_module
 from itertools import chain
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from ..described import PipelineError, Scanned
 from ..stages import whole
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 MODES = ("error", "append", "overwrite")
 
@@ -34,9 +37,9 @@ class Snapshot(Protocol):
 
     #: Differs from that of any other version, also of an earlier table at the same place.
     description: str
-    schema: Any
+    schema: pa.Schema
 
-    def batches(self, columns: list[str], batch_bytes: int) -> Iterator[Any]:
+    def batches(self, columns: list[str], batch_bytes: int) -> Iterator[pa.RecordBatch]:
         """Yields the rows, always in the same order."""
 
 
@@ -48,13 +51,13 @@ class Table(Protocol):
     def snapshot(self, version: int | None) -> Snapshot:
         """Pins a version, or the latest one."""
 
-    def layout(self) -> tuple[Any, list[str]] | None:
+    def layout(self) -> tuple[pa.Schema, list[str]] | None:
         """Looks for the table, and returns its schema and its partitions."""
 
-    def stored_type(self, kind: Any) -> Any:
+    def stored_type(self, kind: pa.DataType) -> pa.DataType | None:
         """Returns the type that holds such values in a new table, or None. Its parts have been replaced."""
 
-    def commit(self, rows: Any, mode: str, partitions: list[str], memory_bytes: int) -> int:
+    def commit(self, rows: pa.RecordBatchReader, mode: str, partitions: list[str], memory_bytes: int) -> int:
         """Writes a stream to the table that `layout` has found. With the mode `error`, it creates one."""
 
 
@@ -90,9 +93,9 @@ class Reader:
     """Some columns of a snapshot."""
 
     snapshot: Snapshot
-    schema: Any
+    schema: pa.Schema
 
-    def tables(self, batch_bytes: int) -> Iterator[Any]:
+    def tables(self, batch_bytes: int) -> Iterator[pa.Table]:
         from ..tables import pa
 
         for batch in self.snapshot.batches(self.schema.names, batch_bytes):
@@ -130,7 +133,7 @@ class Write:
         self.kind, self.table, self.mode, self.partitions = kind, kind.table(place), mode, partitions
         self.failure = f"cannot write {self.table.name}"
 
-    def check(self) -> tuple[Any, list[str]] | None:
+    def check(self) -> tuple[pa.Schema, list[str]] | None:
         """Returns the layout of the table, if it exists and may be written."""
         with _failing(self.failure):
             layout = self.table.layout()
@@ -140,7 +143,7 @@ class Write:
                 raise ValueError(f"its partitions are {layout[1]}; leave out `partition_by`")
             return layout
 
-    def commit(self, tables: Iterator[Any], memory_bytes: int) -> int:
+    def commit(self, tables: Iterator[pa.Table], memory_bytes: int) -> int:
         from . import columns
 
         first = next(tables)

@@ -28,7 +28,9 @@ def for_reading(schema: pa.Schema, names: list[str] | None) -> pa.Schema:
     return pa.schema([(name, _replaced(schema.field(name).type, plain)) for name in names or schema.names])
 
 
-def for_writing(schema: pa.Schema, stored_type: Callable[[Any], Any], title: str) -> pa.Schema:
+def for_writing(
+    schema: pa.Schema, stored_type: Callable[[pa.DataType], pa.DataType | None], title: str
+) -> pa.Schema:
     """The columns of a new table."""
 
     def column(field: pa.Field) -> pa.Field:

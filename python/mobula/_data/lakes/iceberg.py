@@ -72,7 +72,7 @@ class Snapshot:
     def schema(self) -> pa.Schema:
         return schema_to_pyarrow(self._scan().projection(), include_field_ids=False)
 
-    def batches(self, names: list[str], batch_bytes: int) -> Iterator[Any]:
+    def batches(self, names: list[str], batch_bytes: int) -> Iterator[pa.RecordBatch]:
         scan = self._scan()
         fields = [it for it in scan.projection().fields if it.name in names]
         for task in _tasks(scan):

@@ -23,7 +23,7 @@ class Snapshot:
     description: str
     schema: pa.Schema
 
-    def batches(self, names: list[str], batch_bytes: int) -> Iterator[Any]:
+    def batches(self, names: list[str], batch_bytes: int) -> Iterator[pa.RecordBatch]:
         dataset = _opened(self.location, self.version)
         if _description(dataset) != self.description:
             raise ValueError("another table has taken its place; call `read_lance` again")
@@ -32,7 +32,7 @@ class Snapshot:
 
 
 class Table:
-    def __init__(self, path: Any) -> None:
+    def __init__(self, path: object) -> None:
         self.name = storage.location(path)
         self.found: Any = None
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import re
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 S3_SCHEMES = ("s3", "s3a", "s3n")
 NO_KEY = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_SKIP_SIGNATURE=true for a public bucket"
@@ -67,7 +67,7 @@ class S3(NamedTuple):
             raise ValueError("set AWS_REGION to the region of the bucket, such as `us-east-1`")
 
 
-def location(path: Any) -> str:
+def location(path: object) -> str:
     """A path becomes absolute, because the process that reads may have another directory."""
     if not isinstance(path, (str, os.PathLike)):
         raise TypeError(f"expected the path of a table, not {type(path).__name__}")
