@@ -51,7 +51,7 @@ class Coordinator:
         judged = stop if isinstance(stop, Asha) else stop is not None
         handle = relay.remote() if stop or takes_reporter else None
         self.plan = Plan(takes_reporter, handle, judged, os.urandom(8), rules.reuses_processes)
-        self.questions = self.plan.relay and self.plan.relay.exchange.remote({})
+        self.questions = None if handle is None else handle.exchange.remote({})
         self.storage: Storage | None = None
         self.stored: dict[int, Record] = {}
         #: The trials that the search has chosen, and of which it has not been told.
@@ -130,6 +130,7 @@ class Coordinator:
         (ref,), _ = wait(filter(None, [self.questions, *self.running]))
         if ref is self.questions:
             answers = {key: self._answer(progress) for key, progress in get(ref).items()}
+            assert self.plan.relay is not None
             self.questions = self.plan.relay.exchange.remote(answers)
             return
         record = self.running.pop(ref)

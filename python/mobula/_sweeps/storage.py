@@ -10,7 +10,7 @@ import pickle
 import re
 import sys
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, Callable
 from zipfile import BadZipFile, ZipFile
 
 from .._places import CheckpointError, Path, Turn, failing_to, open_place
@@ -140,7 +140,7 @@ class Storage:
         )
 
 
-def code_of(objective: Any, samplers: Iterable[Any]) -> dict[str, str]:
+def code_of(objective: Callable[..., object], samplers: Iterable[Any]) -> dict[str, str]:
     """The values of variables do not count, because one such as a path or a time may differ in each run."""
 
     def digest(roots: Iterable[Any]) -> str:

@@ -10,13 +10,16 @@ from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum
 from time import monotonic
-from typing import Any, Callable, NamedTuple
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
 from .._runtime import pickling
 from .._runtime.driver import current, status
 from .._runtime.errors import MobulaError, SerializationError
 from .._runtime.objects import get
 from .asha import Asha
+
+if TYPE_CHECKING:
+    from .._actors.handles import ActorHandle
 
 # How often, at most, a trial that reports states asks whether its node is being drained.
 DRAIN_INTERVAL_S = 1.0
@@ -38,7 +41,7 @@ class Plan(NamedTuple):
 
     takes_reporter: bool
     #: The handle of the relay, unless the driver needs nothing but the result.
-    relay: Any
+    relay: ActorHandle | None
     #: The driver judges a trial at the rungs of an `Asha`, after each step if this is True, or never.
     judged: Asha | bool
     #: Tells this sweep from others.
@@ -115,6 +118,7 @@ class Reporter:
         return Progress(self.number, self.steps - len(reports), reports, state)
 
     def _ask(self, progress: Progress) -> Any:
+        assert self._plan.relay is not None
         return get(self._plan.relay.ask.remote(os.urandom(8), progress))
 
 

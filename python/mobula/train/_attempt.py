@@ -39,7 +39,7 @@ class Attempt:
         #: The messages that have yet to be handled.
         self.inbox: deque[tuple[int, bytes]] = deque()
         #: The step of the last report of each rank whose function still runs.
-        self.steps: dict[int, Any] = {}
+        self.steps: dict[int, float] = {}
         self.gathering: dict[int, bytes] = {}
         #: The ranks whose function has done its work, and those whose function has ended in any way.
         self.returned: set[int] = set()
@@ -184,6 +184,6 @@ class Attempt:
         if self.move:
             self.move.answer(rank)
 
-    def _tell(self, kind: str, content: Any) -> None:
+    def _tell(self, kind: str, content: object) -> None:
         for member in self.members:
             member.agent.tell.remote(kind, content)._handle.mark_read()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from time import monotonic
-from typing import Any, Callable
+from typing import Callable
 
 from .result import Checkpoint
 
@@ -22,16 +22,16 @@ DRAIN_MARGIN_S = 2.0
 
 
 class Move:
-    def __init__(self, size: int, before: Checkpoint | None, tell: Callable[[str, Any], None]) -> None:
+    def __init__(self, size: int, before: Checkpoint | None, tell: Callable[[str, object], None]) -> None:
         """Begins the agreement. `before` is the newest state so far, and `tell` reaches all workers."""
         self.before, self.tell = before, tell
         self.unanswered = set(range(size))
-        self.agreed: Any = -math.inf
+        self.agreed: float = -math.inf
         self.is_drain = False
         self.deadline = math.inf
         tell("ask", None)
 
-    def answer(self, rank: int, latest: Any = -math.inf) -> None:
+    def answer(self, rank: int, latest: float = -math.inf) -> None:
         """Takes the answer of a worker. One that has ended needs to give none."""
         if rank in self.unanswered:
             self.unanswered.remove(rank)
@@ -49,7 +49,7 @@ class Move:
     def end_within(self, seconds: float) -> None:
         self.deadline = min(self.deadline, monotonic() + seconds)
 
-    def is_over(self, newest: Checkpoint | None, steps: dict[int, Any], has_one_stopped: bool) -> bool:
+    def is_over(self, newest: Checkpoint | None, steps: dict[int, float], has_one_stopped: bool) -> bool:
         """Whether to stop the workers now. `steps` has the last report of those that still run."""
         if newest is not None and newest is not self.before:
             # A handler of SIGTERM may save any step before it ends its worker.

@@ -20,7 +20,7 @@ from ._move import PAUSE_MAX_S
 class Orders:
     """`obey` runs on the thread that reads the socket, and the other methods in the training function."""
 
-    def __init__(self, send: Callable[[str, Any], None]) -> None:
+    def __init__(self, send: Callable[[str, object], None]) -> None:
         self.send = send
         #: The highest step that the function has named.
         self.latest: Any = -math.inf

@@ -55,7 +55,7 @@ class Relay:
         self.reader.start()
         self.tell(next(_first_numbers))
 
-    def tell(self, order: Any, *, is_urgent: bool = False) -> None:
+    def tell(self, order: object, *, is_urgent: bool = False) -> None:
         """Sends what `Guest.next_order` returns, or if it is urgent, the arguments of `Orders.obey`."""
         data = pickle.dumps(order)
         self._send(PRIVATE, int(is_urgent), VALUE_HEADER.pack(0, 0, len(data)) + data)

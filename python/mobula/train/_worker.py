@@ -36,7 +36,7 @@ class Worker:
     """The first argument of a training function."""
 
     def __init__(
-        self, pipe: Any, checkpoint: Checkpoint | None, device: str, further_devices: Sequence[str] = ()
+        self, pipe: Guest, checkpoint: Checkpoint | None, device: str, further_devices: Sequence[str] = ()
     ) -> None:
         self._pipe = pipe
         #: The number of this worker, from 0.
@@ -80,7 +80,7 @@ class Worker:
             if me.should_save(step) or step % 1000 == 0:
                 me.report(step, shard=model.state_dict())
         """
-        is_due: bool = self._pipe.orders.is_due(operator.index(step))
+        is_due = self._pipe.orders.is_due(operator.index(step))
         if is_due:
             self._pipe.orders.is_warned = True
         return is_due

@@ -96,7 +96,7 @@ class Agent:
         messages = self.attempt.take(POLL_S)
         return self._news_of_drain() + messages
 
-    def tell(self, kind: str, content: Any) -> None:
+    def tell(self, kind: str, content: object) -> None:
         """Passes an order to the process, if there is one."""
         if self.attempt:
             self.attempt.relay.tell((kind, content), is_urgent=True)
