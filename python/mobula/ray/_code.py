@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from typing import Any
 
 from .._runtime import objects, pickling
 from .._runtime.driver import current
@@ -21,7 +20,7 @@ def store(code: Code) -> None:
         pickling.rules.reset(token)
 
 
-def check_out_of_band(value: Any) -> None:
+def check_out_of_band(value: object) -> None:
     """A program can forbid references in code and in its own pickles, where they are never freed."""
     if isinstance(value, objects.ObjectRef) and os.environ.get(ALLOW_VARIABLE, "1").lower() in ("0", "false"):
         raise OufOfBandObjectRefSerializationException(

@@ -39,7 +39,7 @@ def packed(value: Any, session: Session, is_replaceable: bool) -> Item:
     return Stored(ref, node_of(session), sum(map(len, parts)), checksum)
 
 
-def unpacked(pickled: Any, session: Session) -> ObjectRef[Any]:
+def unpacked(pickled: bytes | memoryview, session: Session) -> ObjectRef[Any]:
     return ObjectRef(store(session, ((pickled,), ())), "put")
 
 

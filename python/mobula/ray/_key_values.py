@@ -2,34 +2,34 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Union
 
 from ._actor_table import OWN_PREFIX
 from ._objects import get
 from .actor import ActorClass
 
-Text = Any
+Text = Union[str, bytes]
 
 
-def _internal_kv_get(key: Text, *, namespace: Text = None) -> Any:
+def _internal_kv_get(key: Text, *, namespace: Text | None = None) -> Any:
     return _call("get", namespace, key)
 
 
-def _internal_kv_exists(key: Text, *, namespace: Text = None) -> bool:
+def _internal_kv_exists(key: Text, *, namespace: Text | None = None) -> bool:
     return _internal_kv_get(key, namespace=namespace) is not None
 
 
-def _internal_kv_put(key: Text, value: Text, overwrite: bool = True, *, namespace: Text = None) -> Any:
+def _internal_kv_put(key: Text, value: Text, overwrite: bool = True, *, namespace: Text | None = None) -> Any:
     """Returns whether the key existed."""
     return _call("put", namespace, key, _encoded(value), overwrite)
 
 
-def _internal_kv_del(key: Text, *, del_by_prefix: bool = False, namespace: Text = None) -> Any:
+def _internal_kv_del(key: Text, *, del_by_prefix: bool = False, namespace: Text | None = None) -> Any:
     """Returns how many keys it has deleted."""
     return _call("delete", namespace, key, del_by_prefix)
 
 
-def _internal_kv_list(prefix: Text, *, namespace: Text = None) -> Any:
+def _internal_kv_list(prefix: Text, *, namespace: Text | None = None) -> Any:
     return _call("keys", namespace, prefix)
 
 
@@ -59,7 +59,7 @@ _OPTIONS = {"name": "internal_kv", "namespace": "mobula.ray", "lifetime": "detac
 _keeper = ActorClass(KeyValues, {**_OPTIONS, "num_cpus": 0, "scheduling_strategy": "DEFAULT"})
 
 
-def _call(method: str, namespace: Text, key: Text, *more: Any) -> Any:
+def _call(method: str, namespace: Text | None, key: Text, *more: Any) -> Any:
     return get(getattr(_keeper.remote(), method).remote(_encoded(namespace or b""), _encoded(key), *more))
 
 

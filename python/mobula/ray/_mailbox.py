@@ -124,7 +124,7 @@ class Mailbox:
             await items.changed.wait_for(lambda: items.has_ended or items.is_closed or index in items.unread)
             return items.pop_batch(index)
 
-    async def replace(self, key: bytes, task: list[Any], index: int, checksum: int) -> Parts:
+    async def replace(self, key: bytes, task: list[api.ObjectRef[Any]], index: int, checksum: int) -> Parts:
         """Returns the item that takes the place of a lost one, as its only part."""
         if (items := self.generators.get(key)) is None:
             items = self.generators[key] = _Items(None)
@@ -141,7 +141,7 @@ class Mailbox:
         parts.handles.append(item.ref._handle)
         return parts
 
-    async def end_with(self, key: bytes, task: list[Any]) -> None:
+    async def end_with(self, key: bytes, task: list[api.ObjectRef[Any]]) -> None:
         await settled(task[0]._watched())
         if items := self.generators.get(key):
             items.has_ended = True

@@ -38,13 +38,13 @@ def is_needed_for_handles() -> bool:
     return not pickling.carries_handles() or (pins_handles.get() and pickling.rules.get().is_standalone)
 
 
-def reduced(value: Any) -> tuple[Any, ...]:
+def reduced(value: api.ActorHandle | api.ObjectRef[Any]) -> tuple[Any, ...]:
     """Returns the result of `__reduce__` for a reference or a handle."""
     return _found, (_pin(current().identity, value),)
 
 
 @lru_cache(maxsize=1024)
-def _pin(session: bytes, value: Any) -> str:
+def _pin(session: bytes, value: api.ActorHandle | api.ObjectRef[Any]) -> str:
     # The rules of the surrounding pickle could lead here again.
     token = pickling.rules.set(pickling.Rules())
     try:

@@ -7,7 +7,7 @@ import os
 import sys
 import threading
 from collections.abc import Iterator, Mapping
-from typing import Any, Callable, NamedTuple
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
 from .. import api
 from .._runtime.finding import INVITATION_PREFIX, place_of
@@ -19,6 +19,9 @@ from ._modules import gathered
 from .exceptions import RayError
 from .job_config import JobConfig
 from .runtime_env import RuntimeEnv, _env_of, _merged
+
+if TYPE_CHECKING:
+    from .util.placement_group import PlacementGroup
 
 CLIENT_PREFIX = "ray://"
 # The `runtime_env` of a job from `job_submission`, as JSON. Its node has already applied it.
@@ -46,7 +49,7 @@ class Context(NamedTuple):
     namespace: str | None = None
     runtime_env: Mapping[str, Any] = {}
     resources: Mapping[str, float] = {}
-    group: Any = None
+    group: PlacementGroup | None = None
     #: Whether its tasks and actors run in its placement group by default.
     captures: bool = False
     actor_name: str | None = None
@@ -236,7 +239,7 @@ def _start(address: str | None, options: dict[str, Any]) -> None:
     enter(Context(namespace or anonymous, runtime_env, **flags))
 
 
-def _address(address: str | None) -> Any:
+def _address(address: str | None) -> str | tuple[()]:
     if _is_for_client(address):
         if not (invitation := str(address).removeprefix(CLIENT_PREFIX)).startswith(INVITATION_PREFIX):
             raise ConnectionError(f"Mobula has no server at {address}: put an invitation after `ray://`")

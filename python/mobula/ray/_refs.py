@@ -25,13 +25,15 @@ if TYPE_CHECKING:
     import asyncio
     from concurrent.futures import Future, ThreadPoolExecutor
 
+    from .._actors.handles import ActorHandle
+
 # How long the node may take to say that a task has already ended.
 NEWS_S = 0.1
 # The identity of a session, and a number.
 TASK_ID_BYTES = 16
 
 #: The actors of which this process has a handle, by their ids.
-known_actors: WeakValueDictionary[str, Any] = WeakValueDictionary()
+known_actors: WeakValueDictionary[str, ActorHandle] = WeakValueDictionary()
 
 
 class _AnyReference(type):

@@ -119,7 +119,7 @@ class Host:
             atexit.register(self._ray_instance.__ray_shutdown__)
 
 
-async def call_in_lane(host: Host, name: str, args: Any, kwargs: dict[str, Any]) -> Any:
+async def call_in_lane(host: Host, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
     """With concurrency groups, the host is always `async`, so a waiting call holds no thread."""
     import asyncio
 
@@ -137,7 +137,7 @@ def _lanes_of(limits: Mapping[str | None, int], is_async: bool) -> dict[str | No
     return {name: maker.submit(partial(kind, limit)).result() for name, limit in limits.items()}
 
 
-def call_method(instance: Any, name: str, args: Any, kwargs: dict[str, Any]) -> Any:
+def call_method(instance: Any, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
     task_id.set(None)
     callee.set(name)
     try:
@@ -152,7 +152,7 @@ def call_method(instance: Any, name: str, args: Any, kwargs: dict[str, Any]) -> 
         _exit_if_asked()
 
 
-async def call_async_method(instance: Any, name: str, args: Any, kwargs: dict[str, Any]) -> Any:
+async def call_async_method(instance: Any, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
     _exit_if_asked()
     task_id.set(None)
     callee.set(name)

@@ -19,7 +19,7 @@ MODES = ("append", "overwrite", "error", "ignore")
 UNFINISHED = ".unfinished-"
 
 
-def local_path(path: Any) -> str:
+def local_path(path: str | os.PathLike[str]) -> str:
     return os.path.expanduser(str(os.fspath(path)).removeprefix("local://").removeprefix("file://"))
 
 
@@ -29,7 +29,7 @@ def check_options(name: str, options: Mapping[str, Any], known: Sequence[str] = 
     refuse(name, {**options, "ray_remote_args": None} if is_default else options, known)
 
 
-def write(job: Callable[..., Report], path: Any, mode: Any, suffix: str) -> None:
+def write(job: Callable[..., Report], path: str | os.PathLike[str], mode: Any, suffix: str) -> None:
     """Runs a job in a hidden folder, and then moves its files, so that a failed one changes nothing.
 
     A program that is killed leaves that folder, and the next write continues it if its job is the same.
