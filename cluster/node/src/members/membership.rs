@@ -296,6 +296,15 @@ impl Peers {
         })
     }
 
+    /// Like [`everybody`](Self::everybody), without commands and scripts, which come and go and are no roots.
+    pub(crate) async fn everybody_but_visitors(&self) -> BTreeSet<NodeId> {
+        let mut others = self.everybody().await;
+        for visitor in self.members().into_iter().filter(Member::is_visitor) {
+            others.remove(&visitor.node);
+        }
+        others
+    }
+
     /// Waits a short time for news that another node has had first, such as a death. Returns whether it has arrived.
     pub(crate) async fn hears_soon(&self, has_arrived: impl Fn() -> bool) -> bool {
         tokio::time::timeout(NEWS_TIMEOUT, self.until(has_arrived)).await.is_ok()

@@ -8,7 +8,7 @@ use super::status::StatusQuery;
 use crate::hosting::protocol::HostingMsg;
 use crate::hosting::state::ActorState;
 use crate::members::peers::Peers;
-use crate::{Member, Node, TreeLine};
+use crate::{Node, TreeLine};
 
 impl Node {
     /// Returns the state of each child with this id in a tree of this name, with the node on which it runs.
@@ -22,10 +22,7 @@ impl Node {
         child: &str,
     ) -> Result<Vec<(NodeId, ActorState)>, CallError> {
         let peers = &self.cluster().ok_or(CallError::Rejected(Why::NoRoute))?.peers;
-        let mut nodes = peers.everybody().await;
-        for visitor in peers.members().into_iter().filter(Member::is_visitor) {
-            nodes.remove(&visitor.node);
-        }
+        let nodes = peers.everybody_but_visitors().await;
         let modules = nodes.into_iter().filter_map(|node| peers.module(node));
         let asked = modules.map(async |it| it.call(|lines| StatusQuery::Trees { lines }).await);
         let mut children = Vec::new();

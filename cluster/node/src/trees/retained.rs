@@ -16,7 +16,6 @@ use mobula_decisions::council::{Charter, Input};
 use serde::{Deserialize, Serialize};
 
 use crate::Node;
-use crate::members::member::Member;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
 use crate::trees::handle::ClusterTreeError;
@@ -73,11 +72,7 @@ impl Node {
     /// ```
     pub async fn retained_states(&self) -> Result<Vec<RetainedState>, ClusterTreeError> {
         let trees = &self.cluster().ok_or(ClusterTreeError::NoCluster)?.trees;
-        let mut others = trees.peers.everybody().await;
-        // Commands and scripts come and go, and are no roots.
-        for visitor in trees.peers.members().into_iter().filter(Member::is_visitor) {
-            others.remove(&visitor.node);
-        }
+        let others = trees.peers.everybody_but_visitors().await;
         let modules = others.into_iter().filter_map(|node| trees.peers.module(node));
         let answers = modules.map(async |module| module.call(TreeMsg::Retained).await);
         let mut all = trees.retained_here();
