@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
-from agents import ItemHelpers, ModelBehaviorError, ModelResponse, Usage, UserError
+from agents import ItemHelpers, Model, ModelBehaviorError, ModelResponse, Usage, UserError
 from agents.models.chatcmpl_helpers import ChatCmplHelpers
 from agents.models.chatcmpl_stream_handler import ChatCmplStreamHandler
 from agents.models.fake_id import normalize_response_id
@@ -35,7 +35,7 @@ _ending: ContextVar[_Ending | None] = ContextVar("mobula.ending", default=None)
 
 
 class Question(NamedTuple):
-    model: Any
+    model: Model
     request: dict[str, Any]
     streams: bool
     reserved: int
@@ -96,7 +96,7 @@ class Question(NamedTuple):
         return response
 
 
-def tokens_of(usage: Any) -> int:
+def tokens_of(usage: Usage) -> int:
     return int(usage.total_tokens or usage.input_tokens + usage.output_tokens)
 
 

@@ -28,7 +28,7 @@ PARAMETERS = (
 
 
 class SteppedProvider(ModelProvider):  # type: ignore[misc]
-    def __init__(self, provider: Any) -> None:
+    def __init__(self, provider: ModelProvider) -> None:
         self._provider = provider
 
     def get_model(self, model_name: str | None) -> SteppedModel:
@@ -36,11 +36,11 @@ class SteppedProvider(ModelProvider):  # type: ignore[misc]
 
 
 class SteppedModel(Model):  # type: ignore[misc]
-    def __init__(self, model: Any) -> None:
+    def __init__(self, model: Model) -> None:
         self._model = model
 
     @classmethod
-    def of(cls, model: Any) -> SteppedModel:
+    def of(cls, model: Model) -> SteppedModel:
         return model if isinstance(model, cls) else cls(model)
 
     async def get_response(self, *args: Any, **request: Any) -> Any:

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Callable, NamedTuple, NoReturn
 
-from agents import UserError, trace
+from agents import RunConfig, UserError, trace
 from agents.tracing.scope import Scope
 
 from .._durable.errors import OverBudget
@@ -20,7 +20,7 @@ from ._tools import tool_step
 class Run(NamedTuple):
     model_options: ModelOptions
     #: The `RunConfig` as the program has stated it, whose tracing is not switched off yet.
-    config: Any
+    config: RunConfig
     #: What ends this run and those around it. The SDK would report it to a model as the error of a tool.
     endings: list[Exception]
     #: The agent that has begun the run, after which its steps are named.

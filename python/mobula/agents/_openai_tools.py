@@ -38,11 +38,11 @@ HOSTED = (
 MEDIA = (agents.ToolOutputText, agents.ToolOutputImage, agents.ToolOutputFileContent)
 
 
-def is_agent(tool: Any) -> bool:
+def is_agent(tool: object) -> bool:
     return bool(getattr(tool, "_is_agent_tool", False))
 
 
-def check_tool(tool: Any, run: Run) -> None:
+def check_tool(tool: agents.Tool, run: Run) -> None:
     """Refuses a tool that would run in the code of the workflow."""
     if isinstance(tool, FunctionTool):
         server = tool._mcp_server_ref and tool._mcp_server_ref()
@@ -58,7 +58,7 @@ def check_tool(tool: Any, run: Run) -> None:
         )
 
 
-def stepped_tool(tool: Any, run: Run) -> Any:
+def stepped_tool(tool: agents.Tool, run: Run) -> agents.Tool:
     """An agent that is a tool stays in the code of the workflow, so that each of its calls is a step."""
     if not isinstance(tool, FunctionTool) or is_agent(tool) or hasattr(tool, IS_COPY):
         check_tool(tool, run)
@@ -97,7 +97,7 @@ def stepped_tool(tool: Any, run: Run) -> Any:
     return copied
 
 
-def watched(tool: Any, *, is_once: bool) -> Any:
+def watched(tool: FunctionTool, *, is_once: bool) -> FunctionTool:
     """Returns a copy whose step learns of an exception before the SDK makes a message to the model of it."""
     copied = copy.copy(tool)
     invoker = copied.on_invoke_tool

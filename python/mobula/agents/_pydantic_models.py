@@ -182,7 +182,7 @@ async def compact(handler: Callable[[Any], Awaitable[Any]], params: Any, reserve
     return response
 
 
-def model_error(failure: StepFailed, model: str) -> Any:
+def model_error(failure: StepFailed, model: str) -> ModelAPIError | None:
     """Rebuilds the error of a model from the text in the journal, for hooks such as `ModelFallback`."""
     found = re.search(r"\b(Model\w+Error): (status_code: (\d+))?", str(failure))
     kind = getattr(exceptions, found[1], None) if found else None

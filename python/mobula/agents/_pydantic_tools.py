@@ -8,7 +8,7 @@ from functools import partial, wraps
 from traceback import walk_tb
 from typing import Any
 
-from pydantic_ai import UserError, _usage_attribution
+from pydantic_ai import ToolDefinition, UserError, _usage_attribution
 from pydantic_ai.exceptions import ApprovalRequired, CallDeferred, ModelRetry, ToolFailed, ToolRetryError
 from pydantic_ai.toolsets import WrapperToolset
 
@@ -20,7 +20,7 @@ METADATA_KEY = "mobula"
 TOOL_OPTIONS = ("once", "pauses", "queue", "reserve", "retries", "timeout")
 
 
-def options_of(definition: Any) -> dict[str, Any]:
+def options_of(definition: ToolDefinition) -> dict[str, Any]:
     """The options of a tool's step. A tool of an MCP server has `once`, unless it is said to be harmless."""
     metadata, options = definition.metadata or {}, _stated(definition)
     for name in options.keys() - TOOL_OPTIONS:
@@ -47,12 +47,12 @@ class WatchedToolset(WrapperToolset):  # type: ignore[misc]
             return await self.wrapped.call_tool(name, tool_args, ctx, tool)
 
 
-def watching_tool(definition: Any) -> AbstractContextManager[None]:
+def watching_tool(definition: ToolDefinition) -> AbstractContextManager[None]:
     is_harmless = partial(is_answer, has_stated_once(definition))
     return watching(definition.name, bool(options_of(definition).get("once")), is_harmless)
 
 
-def has_stated_once(definition: Any) -> bool:
+def has_stated_once(definition: ToolDefinition) -> bool:
     return bool(_stated(definition).get("once"))
 
 
@@ -68,7 +68,7 @@ def install_meter() -> None:
     _usage_attribution.record_usage = record_usage
 
 
-def _stated(definition: Any) -> Mapping[str, Any]:
+def _stated(definition: ToolDefinition) -> Mapping[str, Any]:
     return (definition.metadata or {}).get(METADATA_KEY) or {}
 
 
