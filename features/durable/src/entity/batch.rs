@@ -1,8 +1,4 @@
 //! The open batch of an entity: what its handlers have done since the last commit.
-//!
-//! Invariants:
-//! - **DE-2** A message whose handler fails, or whose events make `apply` panic, leaves no event,
-//!   no outgoing message and no change of the state. The rest of its batch is not affected.
 
 use std::collections::BTreeMap;
 

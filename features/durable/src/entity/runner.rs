@@ -6,6 +6,8 @@
 //!
 //! Invariants:
 //! - **DE-1** The replies of a batch are released only after its events have been committed.
+//! - **DE-2** A message whose handler fails, or whose events make `apply` panic, leaves no event,
+//!   no outgoing message and no change of the state. The rest of its batch is not affected.
 //! - **DE-3** No stored message overtakes one that waits for a retry.
 //! - **DE-4** An item of a feed takes effect once, because its offset is committed with its events.
 //! - **DE-5** After the hosts have changed or an operator has erased an actor, a read waits for a proof that the run
