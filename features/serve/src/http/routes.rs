@@ -3,7 +3,7 @@
 use std::any::type_name;
 use std::sync::Arc;
 
-use axum::extract::Request;
+use axum::extract::{FromRequest, Request};
 use axum::response::Response;
 use futures::{StreamExt, TryFutureExt};
 use mobula_actors::{Protocol, Reply, StreamSender, Wire};
@@ -96,8 +96,8 @@ impl Http {
         self.route(path, service, operation, message, handler)
     }
 
-    /// Adds `POST path` for a raw body or a multipart form. The parameters of the query follow as further
-    /// [parts](Upload::part). It answers like [`try_post`](Self::try_post).
+    /// Adds `POST path` for a raw body or a multipart form. It answers like
+    /// [`try_post`](Self::try_post).
     pub fn upload<M: Protocol, Out: Wire, E: Into<HttpError> + Send + 'static>(
         self,
         path: &str,
@@ -105,7 +105,7 @@ impl Http {
         message: impl Fn(Upload, Reply<Result<Out, E>>) -> M + Send + Sync + 'static,
     ) -> Self {
         let handler = |route: Arc<Route<M, _>>, options, request| async move {
-            let upload = Upload::with_query(request, |_| true).await?;
+            let upload = Upload::from_request(request, &()).await?;
             let input = move || Some(upload.clone());
             let output = |answer: Result<Out, E>| respond(answer.map_err(E::into)?);
             route.balancer.try_call(options, input, &route.state, output).await

@@ -13,8 +13,7 @@ use crate::limits::PARTS_MAX;
 /// The body of an upload. It is also an axum extractor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upload {
-    /// The fields of a multipart form in their order, or one part without a name for a raw body. In a
-    /// route of [`Http::upload`](crate::Http::upload), the parameters of the query follow.
+    /// The fields of a multipart form in their order, or one part without a name for a raw body.
     pub parts: Vec<Part>,
 }
 
@@ -43,6 +42,7 @@ impl Upload {
     }
 
     /// Reads the body, and adds the wanted parameters of the query as further fields.
+    #[cfg(feature = "cli")]
     pub(crate) async fn with_query(
         request: Request,
         is_wanted: impl Fn(&str) -> bool,

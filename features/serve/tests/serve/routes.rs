@@ -14,7 +14,6 @@ async fn json_queries_and_uploads_reach_the_actor() {
     assert_eq!(ask(scene.at, "GET /remainder?dividend=9&divisor=7", "").await.body, "2");
     assert_eq!(ask(scene.at, "POST /size", &"x".repeat(3 << 20)).await.json(), 3 << 20);
     assert_eq!(ask(scene.at, FORM, FORM_BODY).await.body, "5");
-    assert_eq!(ask(scene.at, "POST /size?instead=a%20b", "x").await.body, "3");
 }
 
 #[tokio::test]

@@ -89,10 +89,7 @@ impl Actor for Worker {
             }
             Msg::Remainder(division, reply) => reply.send(division.dividend % division.divisor),
             Msg::Words(text, sender) => say(&text, sender).await,
-            Msg::Size(upload, reply) => {
-                let part = upload.part("instead").or_else(|| upload.file());
-                reply.send(Ok(part.unwrap().data.0.len()));
-            }
+            Msg::Size(upload, reply) => reply.send(Ok(upload.file().unwrap().data.0.len())),
             Msg::Hold(number, reply) => self.test.send(Held { number, reply, replica }).await?,
             Msg::Block(number, reply) => {
                 let call = self.test.call(|reply| Held { number, reply, replica });
