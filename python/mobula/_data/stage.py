@@ -50,7 +50,7 @@ class Pickled(Actor):
         logging.getLogger().setLevel(logging.WARNING)
         self.functions = [make() for make in parcel.load(path or sys.argv[1])]
         self.caller = Caller()
-        # After this block is freed, glibc keeps the memory of one batch for the next, and spares its page faults.
+        # Once this is freed, glibc keeps the memory of one batch for the next, which spares page faults.
         bytes(KEPT_BYTES)
 
     @stage

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any, Callable, NamedTuple
 
 from .._runtime import pickling, raised
+from .files import ClassFile
 from .marks import HttpError
 from .methods import PICKLE, Endpoint, parse
 
@@ -46,7 +47,7 @@ SentClass = tuple[type, Sequence[Any], Mapping[str, Any], dict[str, dict[str, An
 class Internal(NamedTuple):
     """Marks the code of a version as that of an internal service."""
 
-    code: SentClass
+    code: SentClass | ClassFile
     #: A `TokenOfReplica` in a script, and a text once a replica has unpickled it.
     token: Any
 

@@ -68,7 +68,7 @@ class Version(NamedTuple):
         return cls("llm", "Model", None, words)
 
     def as_internal(self, token: str) -> Version:
-        if self.interface != "Class":
+        if self.interface != "Class" or not isinstance(self.code, tuple) or isinstance(self.code, Internal):
             raise TypeError("an internal service needs a class, and no application")
         return self._replace(code=Internal(self.code, TokenOfReplica()), variables={TOKEN_VARIABLE: token})
 
