@@ -82,7 +82,7 @@ pub trait Input: Send + Sync + 'static {
 
     /// Returns the positions after which a stream begins that has never read this source. A partition without
     /// one is read from its start. The stream stores the answer. This must not block its thread.
-    fn first_positions(&self) -> Outcome<'_, Vec<(u32, Position)>> {
+    fn first_positions<'a>(&'a self, _stream: &'a str) -> Outcome<'a, Vec<(u32, Position)>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 

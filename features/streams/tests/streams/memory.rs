@@ -81,7 +81,7 @@ impl Input for Topic {
         Box::pin(async { Ok(self.0.lock().partitions.len() as u32) })
     }
 
-    fn first_positions(&self) -> Outcome<'_, Vec<(u32, Position)>> {
+    fn first_positions<'a>(&'a self, _stream: &'a str) -> Outcome<'a, Vec<(u32, Position)>> {
         let log = self.0.lock();
         let ends = (0..).zip(&log.partitions).map(|(number, all)| (number, all.len().to_string()));
         Box::pin(ready(Ok(ends.filter(|_| log.begins_at_end).collect())))

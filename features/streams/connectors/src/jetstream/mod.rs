@@ -52,7 +52,7 @@ impl Input for JetStreamInput {
         self.0.tolerates_loss()
     }
 
-    fn first_positions(&self) -> Outcome<'_, Vec<(u32, Position)>> {
+    fn first_positions<'a>(&'a self, _stream: &'a str) -> Outcome<'a, Vec<(u32, Position)>> {
         match self.0.start {
             Start::Time(time) => self.positions_at(time),
             Start::End => Box::pin(async { Ok(vec![(0, sequences::end(&self.0).await?)]) }),

@@ -121,7 +121,7 @@ impl Input for KafkaInput {
         self.resets
     }
 
-    fn first_positions(&self) -> Outcome<'_, Vec<(u32, Position)>> {
+    fn first_positions<'a>(&'a self, _stream: &'a str) -> Outcome<'a, Vec<(u32, Position)>> {
         // Only a table must have the end of its backlog stored before it reads anything.
         if self.start == Start::Oldest && self.content != Content::Table {
             return Box::pin(async { Ok(Vec::new()) });

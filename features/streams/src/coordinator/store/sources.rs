@@ -123,7 +123,7 @@ impl Store {
             }
             // The first answer stays.
             if !is_read && !history.starts.contains_key(&name) {
-                let positions = input.first_positions().await.map_err(halt)?;
+                let positions = input.first_positions(stream).await.map_err(halt)?;
                 history.starts.extend((!positions.is_empty()).then_some((name, positions)));
             }
         }
