@@ -85,7 +85,7 @@ async fn the_first_rows_of_a_table_keep_the_time_0_through_compaction_and_a_rest
     let topic = Topic::on_test_broker(1);
     topic.send_rows(5, &[("a", Some("1")), ("b", Some("1")), ("a", Some("2")), ("b", None)]);
     let mut table = topic.input().table();
-    let positions = table.first_positions().await.unwrap();
+    let positions = table.first_positions("test").await.unwrap();
     topic.send_rows(6, &[("c", Some("1"))]);
     topic.broker().compact("events", 0);
     let mut reader = open(&table, Some(&positions[0].1)).await;
@@ -101,7 +101,7 @@ async fn the_first_rows_of_a_table_keep_the_time_0_through_compaction_and_a_rest
 async fn a_table_warns_of_rows_that_were_compacted_before_it_has_read_them() {
     let topic = Topic::on_test_broker(1);
     let table = topic.input().table();
-    let positions = table.first_positions().await.unwrap();
+    let positions = table.first_positions("test").await.unwrap();
     topic.send_rows(5, &[("a", Some("1")), ("a", Some("2"))]);
     topic.send_rows(6, &[("b", Some("1"))]);
     topic.broker().compact("events", 0);

@@ -54,7 +54,8 @@ async fn a_stream_begins_at_the_end_at_a_time_or_where_a_group_is() {
     }
 
     topic.broker().expire_offsets("billing");
-    let fault = topic.input_with("start", "group:billing").first_positions().await.unwrap_err();
+    let fault =
+        topic.input_with("start", "group:billing").first_positions("test").await.unwrap_err();
     assert!(fault.is_permanent() && fault.to_string().contains("has no offsets"), "{fault}");
 }
 

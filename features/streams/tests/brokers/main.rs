@@ -23,7 +23,7 @@ async fn open(input: &dyn Input, position: Option<&str>) -> Box<dyn Reader> {
 
 /// Opens partition 0 as a new stream does.
 async fn begin(input: &dyn Input) -> Box<dyn Reader> {
-    let positions = input.first_positions().await.unwrap();
+    let positions = input.first_positions("test").await.unwrap();
     open(input, positions.first().map(|(_, position)| position.as_str())).await
 }
 
