@@ -29,6 +29,7 @@ from ._runtime.options import TaskOptions
 from ._tasks.executor import NamedTasks
 
 if TYPE_CHECKING:
+    from dask.highlevelgraph import Layer
     from typing_extensions import Unpack
 
 __all__ = ["get"]
@@ -51,7 +52,9 @@ def get(graph: Any, keys: Any, num_workers: int | None = None, **options: Unpack
     """
     if num_workers is not None and (not isinstance(num_workers, int) or num_workers < 1):
         raise ValueError(f"`num_workers` must be a whole number of at least 1, not {num_workers!r}")
-    for name in sorted(_annotations_of(graph) & _OPTIONS_FOR.keys()):
+    layers = _layers_of(graph)
+    _refuse_stores_in_memory(layers)
+    for name in sorted(_annotations_of(layers) & _OPTIONS_FOR.keys()):
         _note_ignored(name)
     computation, session = _Computation(options), current()
     limit = num_workers or dask.config.get("num_workers", None) or computation.tasks.limit(session)
@@ -113,11 +116,26 @@ class _Computation:
         return self.stored[key]
 
 
-def _annotations_of(graph: Any) -> set[str]:
-    """`__dask_annotations__` lacks those of arrays and bags, which their optimisation drops."""
+def _layers_of(graph: Any) -> dict[str, Layer]:
+    """Returns the layers of arrays, bags and delayed calls, as they are before their optimisation."""
     graphs = [graph, *(getattr(it, "hlg", None) for it in getattr(graph, "operands", ()))]
-    layers = (layer for it in graphs for layer in getattr(it, "layers", {}).values())
-    return {*dask.get_annotations(), *(name for layer in layers for name in layer.annotations or ())}
+    return {name: layer for it in graphs for name, layer in getattr(it, "layers", {}).items()}
+
+
+def _refuse_stores_in_memory(layers: dict[str, Layer]) -> None:
+    """Each task of `dask.array.store` would fill its own copy of such a target, and the driver's would stay empty."""
+    for name, layer in layers.items():
+        if str(name).startswith("store-map-"):
+            from numpy import ndarray
+
+            if any(isinstance(argument, ndarray) for argument, _ in getattr(layer, "indices", ())):
+                remedy = "assign the result of `compute()`, or store to files that all nodes share, such as Zarr"
+                raise MobulaError(f"`dask.array.store` cannot fill a numpy array of the driver: {remedy}")
+
+
+def _annotations_of(layers: dict[str, Layer]) -> set[str]:
+    """`__dask_annotations__` lacks those of arrays and bags, which their optimisation drops."""
+    return {*dask.get_annotations(), *(name for layer in layers.values() for name in layer.annotations or ())}
 
 
 @cache

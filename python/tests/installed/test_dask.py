@@ -84,6 +84,20 @@ class Dask(WithNode):
         for shuffled in [frame.shuffle("city", shuffle_method="disk"), numbers.groupby(bool, shuffle="disk")]:
             self.assertRaisesRegex(mobula.MobulaError, 'use the method "tasks"', shuffled.compute)
 
+    def test_a_store_to_the_memory_of_the_driver_is_refused_and_one_to_files_is_not(self):
+        class Files:
+            def __init__(self, folder):
+                self.folder = folder
+
+            def __setitem__(self, index, chunk):
+                (self.folder / f"from-{index[0].start}").write_text(str(chunk.tolist()))
+
+        numbers = dask.array.arange(4, chunks=2)
+        with self.assertRaisesRegex(mobula.MobulaError, "cannot fill a numpy array"):
+            numbers.store(numpy.zeros(4), lock=False)
+        numbers.store(Files(self.folder), lock=False)
+        self.assertEqual([it.read_text() for it in sorted(self.folder.glob("from-*"))], ["[0, 1]", "[2, 3]"])
+
     def test_the_first_error_is_raised_and_the_other_tasks_are_cancelled(self):
         began, interrupted = self.folder / "began", self.folder / "interrupted"
 
