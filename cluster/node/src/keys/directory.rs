@@ -14,7 +14,7 @@ use super::KINDS_MAX;
 use super::actors::KeyedActors;
 use super::roster::Rosters;
 use super::routes::Route;
-use super::view::{Shard, View, digest};
+use super::view::{Shard, View, hash_of};
 use crate::access::code::is_code_kind;
 use crate::members::peers::{Peers, Table};
 use crate::{Node, extension};
@@ -58,7 +58,7 @@ impl Directory {
         if all.len() >= CACHED_MAX {
             all.retain(|_, directory| Arc::strong_count(directory) > 1);
         }
-        let (origin, cached) = (digest(&[label.as_bytes()]), Mutex::default());
+        let (origin, cached) = (hash_of(label), Mutex::default());
         let directory = Self {
             label: label.to_owned(),
             origin,
@@ -152,7 +152,7 @@ impl fmt::Debug for Directory {
 /// Returns the well-known id of a gateway.
 #[must_use]
 pub fn gateway_id(label: &str, node: NodeId) -> ActorId {
-    gateway_of(digest(&[label.as_bytes()]), node)
+    gateway_of(hash_of(label), node)
 }
 
 fn gateway_of(kind: u64, node: NodeId) -> ActorId {

@@ -4,6 +4,8 @@ use std::cmp::Reverse;
 
 use mobula_actors::id::NodeId;
 
+use crate::members::peers::digest_of;
+
 /// The number of a shard. Every value is in use.
 pub type Shard = u8;
 
@@ -19,14 +21,8 @@ pub fn hash_of(key: &str) -> u64 {
     digest_of(key.as_bytes())
 }
 
-/// Returns a hash that is the same on all nodes.
-pub(super) fn digest(parts: &[&[u8]]) -> u64 {
+fn digest(parts: &[&[u8]]) -> u64 {
     digest_of(&parts.concat())
-}
-
-fn digest_of(bytes: &[u8]) -> u64 {
-    let hash = blake3::hash(bytes);
-    u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]))
 }
 
 /// The hosts of a kind as one node sees them, and the shards of each.

@@ -110,6 +110,12 @@ pub(crate) fn origin_of(node: NodeId) -> u64 {
     hash
 }
 
+/// Returns a hash that is the same on all nodes.
+pub(crate) fn digest_of(bytes: &[u8]) -> u64 {
+    let hash = blake3::hash(bytes);
+    u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]))
+}
+
 impl Peers {
     pub(crate) fn new(
         id: NodeId,

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::members::dials::REDIAL_INTERVAL;
+use crate::members::peers::digest_of;
 use crate::routing::Routing;
 use crate::routing::protocol::RoutingMsg;
 
@@ -77,8 +78,7 @@ pub(crate) struct RootTable {
 
 impl TreeKey {
     pub(crate) fn of(name: &str) -> Self {
-        let hash = blake3::hash(name.as_bytes());
-        Self(u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at])))
+        Self(digest_of(name.as_bytes()))
     }
 }
 
