@@ -175,7 +175,7 @@ impl Names {
         if !self.peers.membership.is_living(by) {
             return Err(Refusal::NotMine);
         }
-        if fresh && !self.keeps(&entry.name) {
+        if fresh && !self.keeps(self.peers.id, &entry.name) {
             return Err(Refusal::NotMine);
         }
         let (name, winner) = (entry.name.clone(), entry.stamp);
@@ -211,18 +211,14 @@ impl Names {
     pub(crate) fn find_name(&self, name: &str) -> Result<Option<Entry>, Refusal> {
         match self.directory.find(name) {
             Some(entry) => Ok(Some(entry)),
-            None if self.keeps(name) => Ok(None),
+            None if self.keeps(self.peers.id, name) => Ok(None),
             None => Err(Refusal::NotMine),
         }
     }
 
-    fn keeps(&self, name: &str) -> bool {
-        NameDirectories::among(&self.peers.membership.residents()).of(name).contains(&self.peers.id)
-    }
-
-    /// Whether `keeper` may report that this node has lost a name: it must be one of the nodes that
-    /// store the name, according to the members seen here.
-    pub(crate) fn may_take(&self, keeper: NodeId, name: &str) -> bool {
+    /// Whether `keeper` is one of the nodes that store a name, according to the members seen here. Only
+    /// those may report that this node has lost it.
+    pub(crate) fn keeps(&self, keeper: NodeId, name: &str) -> bool {
         NameDirectories::among(&self.peers.membership.residents()).of(name).contains(&keeper)
     }
 

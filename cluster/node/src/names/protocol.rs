@@ -56,7 +56,7 @@ impl NodeProtocol for NameMsg {
                 }
             }
             Self::Lost { name, lost, winner, known } => {
-                if names.may_take(from, &name) {
+                if names.keeps(from, &name) {
                     names.registrar.end(&name, lost, NameEnd::Lost(winner.by));
                 }
                 known.send(());
