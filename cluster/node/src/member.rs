@@ -101,15 +101,7 @@ impl Node {
     /// Dropping the future loses nothing.
     pub async fn until(&self, timeout: Duration, enough: impl Fn(&[Member]) -> bool) -> bool {
         let Some(cluster) = self.cluster() else { return enough(&[]) };
-        let seen = async {
-            loop {
-                let changed = cluster.peers.changed.notified();
-                if enough(&cluster.peers.membership.members()) {
-                    return;
-                }
-                changed.await;
-            }
-        };
+        let seen = cluster.peers.until(|| enough(&cluster.peers.membership.members()));
         tokio::time::timeout(timeout, seen).await.is_ok()
     }
 

@@ -33,15 +33,7 @@ pub(super) async fn ask_of<T: Wire>(
     question: impl FnOnce(Reply<T>) -> StatusQuery,
 ) -> Result<T, CallError> {
     let looks = cluster.peers.module(node).ok_or(CallError::Rejected(Why::NoRoute))?;
-    let cut = async {
-        loop {
-            let changed = cluster.peers.changed.notified();
-            if cluster.peers.link(node).is_none() {
-                return;
-            }
-            changed.await;
-        }
-    };
+    let cut = cluster.peers.until(|| cluster.peers.link(node).is_none());
     tokio::select! {
         answer = looks.call(question).timeout(deadline.saturating_duration_since(Instant::now())) => answer,
         () = cut => Err(CallError::Rejected(Why::Unreachable)),
