@@ -109,7 +109,7 @@ impl Scene {
         let [key, scribe] = keys;
         let builder = Node::builder().key(key).members(members.clone()).host::<Target>();
         let node = builder.listen("/ip4/127.0.0.1/tcp/0").start().await.unwrap();
-        let cluster = node.0.cluster.as_ref().unwrap().cluster();
+        let cluster = node.cluster().unwrap().clone();
         let target = cluster.peers.engine.spawn(Target::spec(())).await.unwrap();
         let target_id = cluster.peers.engine.next_id();
         cluster.peers.engine.export_as(target_id, &target);

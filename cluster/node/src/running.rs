@@ -100,11 +100,6 @@ pub(crate) struct Clustered {
 }
 
 impl Clustered {
-    #[cfg(test)]
-    pub(crate) fn cluster(&self) -> Arc<Cluster> {
-        self.cluster.clone()
-    }
-
     pub(crate) async fn spawn<A: Actor, R>(
         &self,
         spec: Spec<A, R>,

@@ -84,7 +84,7 @@ impl Audience {
 }
 
 fn objects(node: &Node) -> Arc<Objects> {
-    node.0.cluster.as_ref().unwrap().cluster().objects.clone()
+    node.cluster().unwrap().objects.clone()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
