@@ -93,9 +93,8 @@ impl NodeProtocol for TreeMsg {
             }
             Self::Declaration { id, spec } => {
                 let declared = trees.declarations.of(&id);
-                let declared = declared.filter(|it| {
-                    !it.has_code() || trees.peers.has_code_right(from) || from == trees.peers.id
-                });
+                let declared =
+                    declared.filter(|it| !it.has_code() || trees.peers.has_code_right(from));
                 spec.send(declared.map(|it| Payload(it.encode())));
             }
             Self::Retained(reply) => reply.send(trees.retained_here()),
