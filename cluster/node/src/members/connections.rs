@@ -135,7 +135,7 @@ impl Peers {
         }
     }
 
-    fn listens(&self) -> bool {
+    pub(crate) fn listens(&self) -> bool {
         self.net(|net| !net.addresses().is_empty()).unwrap_or(false)
     }
 

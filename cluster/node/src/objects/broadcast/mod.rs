@@ -176,8 +176,7 @@ impl Objects {
 
     /// Not every reader can reach a node that does not listen, and a visitor is often far away.
     fn can_forward(&self) -> bool {
-        let listens = self.peers.net(|net| !net.addresses().is_empty());
-        listens == Some(true) && !self.peers.membership.is_visitor(self.peers.id)
+        self.peers.listens() && !self.peers.membership.is_visitor(self.peers.id)
     }
 }
 
