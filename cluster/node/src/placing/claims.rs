@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::future::join_all;
 use mobula_actors::SpawnBoxed;
@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::hosting::Hosting;
 use crate::hosting::protocol::HostingMsg;
+use crate::members::boot::unix_ms;
 use crate::placing::{Placer, RESERVE_TIMEOUT};
 
 /// How long a placement waits before it claims resources, unless its priority is above 0.
@@ -159,7 +160,7 @@ impl Placer {
     /// Returns only if the claim is for leases that are being served.
     async fn pursue(&self, claim: &Claim, delay: Duration) {
         let (began, priority) = (Instant::now(), claim.wanted.priority());
-        let since_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as u64);
+        let since_ms = unix_ms();
         let claimant = |id| Claimant { id, priority, since_ms, waited: began.elapsed() };
         sleep(delay).await;
         while !self.claims.is_served(&claim.wanted) {
