@@ -114,10 +114,6 @@ impl SimulatedCluster {
         Self { cluster, world, timeline, trial, faults_drawn: Cell::new(0) }
     }
 
-    pub(super) fn faults_drawn(&self) -> u64 {
-        self.faults_drawn.get()
-    }
-
     /// Returns the name of a node in the timeline, with the id by which the logs know it.
     pub(super) fn name_of(&self, node: &Node) -> String {
         let machine = self.world.machine_of(node.0.engine.runtime());

@@ -175,7 +175,7 @@ impl Trial {
         if world.elapsed() >= limit {
             eprintln!("the test has not ended within {limit:?}: see `Simulation::time_limit`");
         }
-        eprintln!("{END}{} {}", timeline.digest(), cluster.faults_drawn());
+        eprintln!("{END}{} {}", timeline.digest(), cluster.faults_drawn.get());
         for (place, message) in timeline.reached() {
             eprintln!("{place}\t{}", message.lines().next().unwrap_or_default());
         }
