@@ -139,7 +139,7 @@ impl<M: Send + 'static> Cell<M> {
     }
 
     #[inline]
-    fn pushed(
+    pub(crate) fn pushed(
         &self,
         outcome: Result<Pushed, PushError<Envelope<M>>>,
     ) -> Result<(), (Envelope<M>, Why)> {

@@ -9,7 +9,7 @@ use tokio::task::coop::poll_proceed;
 use crate::carrier::{Address, BoxFuture, Carrier};
 use crate::cell::{Cell, Envelope};
 use crate::error::Why;
-use crate::mailbox::{PushError, Waiter};
+use crate::mailbox::Waiter;
 use crate::reference::{ActorRef, Route};
 use crate::runtime::clock::now;
 use crate::wire::{Mode, Outgoing};
@@ -68,19 +68,9 @@ impl<M: Send + 'static> LocalSend<M> {
         if let Some(envelope) = &mut self.envelope {
             envelope.attach_span(&self.cell);
         }
-        match ready!(self.cell.queue().poll_push(cx, &mut self.envelope, &mut self.waiter)) {
-            Ok(pushed) => {
-                self.cell.after_push(pushed);
-                Poll::Ready(Ok(()))
-            }
-            Err(error) => {
-                let (envelope, why) = match error {
-                    PushError::Full(envelope) => (envelope, Why::Full),
-                    PushError::Closed(envelope) => (envelope, Why::Stopped),
-                };
-                Poll::Ready(Err((envelope.into_message(&self.cell), why)))
-            }
-        }
+        let outcome = ready!(self.cell.queue().poll_push(cx, &mut self.envelope, &mut self.waiter));
+        let pushed = self.cell.pushed(outcome);
+        Poll::Ready(pushed.map_err(|(envelope, why)| (envelope.into_message(&self.cell), why)))
     }
 }
 
