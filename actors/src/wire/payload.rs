@@ -24,10 +24,8 @@ pub struct Payload(pub Bytes);
 enum EncodedPayload {
     /// The index among the payloads of the message.
     Behind(u32),
-    /// The bytes are part of the message.
+    /// The bytes are part of the message or of a checkpoint.
     Here,
-    /// The bytes are part of a checkpoint.
-    Stored,
     /// The bytes are in this segment of shared memory.
     Shared(u64),
 }
@@ -41,7 +39,7 @@ impl EncodeContext<'_> {
             return Ok(EncodedPayload::Shared(segment));
         }
         if self.mode.is_stored {
-            return Ok(EncodedPayload::Stored);
+            return Ok(EncodedPayload::Here);
         }
         if self.payloads.len() >= PAYLOADS_PER_MESSAGE_MAX {
             return Err(Why::Incompatible(format!(
@@ -71,7 +69,6 @@ impl Serialize for Payload {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match with_encoding(|context| context.carry(&self.0)).map_err(ser::Error::custom)? {
             EncodedPayload::Behind(index) => serializer.serialize_newtype_struct(PAYLOAD, &index),
-            EncodedPayload::Stored => RawBytes(&self.0).serialize(serializer),
             EncodedPayload::Here => RawBytes(&self.0).serialize(serializer),
             EncodedPayload::Shared(segment) => {
                 let place = [segment.to_le_bytes(), (self.0.len() as u64).to_le_bytes()];
