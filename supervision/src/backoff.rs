@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use mobula_actors::ExponentialBackoff;
+
 /// The default first delay.
 pub const BACKOFF_MIN_DEFAULT: Duration = Duration::from_millis(200);
 /// The default maximum delay.
@@ -57,8 +59,7 @@ impl Backoff {
     }
 
     fn jittered(&self, doublings: u32, chance: f64) -> Duration {
-        let factor = 1u32.checked_shl(doublings).unwrap_or(u32::MAX);
-        let wait = self.min.saturating_mul(factor).min(self.max);
+        let wait = ExponentialBackoff::new(self.min, self.max).pause(doublings);
         // A day exceeds any sensible delay and fits into a float.
         let wait = wait.min(Duration::from_secs(86_400));
         wait.mul_f64(1.0 + JITTER * (2.0 * chance.clamp(0.0, 1.0) - 1.0))
