@@ -59,7 +59,6 @@ impl Orphans {
     }
 
     fn all(&self) -> MutexGuard<'_, VecDeque<Arc<dyn Control>>> {
-        // No user code runs under this lock, so the data is consistent even if it is poisoned.
         self.0.lock()
     }
 }
