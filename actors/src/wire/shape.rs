@@ -101,15 +101,6 @@ impl Shape {
         unknown == grants.count() && Self::decode(&self.encode()).as_ref() == Some(self)
     }
 
-    /// Returns the places that are unknown although a value has them, such as those behind a date.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn hidden_fields(&self) -> Vec<String> {
-        let hidden =
-            self.0.iter().filter(|node| node.what == What::Unknown && !node.label.is_empty());
-        hidden.map(|node| quoted(&node.label)).collect()
-    }
-
     /// Returns the nodes from the field `name` on, of a struct or a variant that has exactly `fields`.
     pub(super) fn field(&self, fields: &[&str], name: &str) -> Option<&[Node]> {
         let mut candidates =
