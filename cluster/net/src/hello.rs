@@ -68,7 +68,7 @@ impl Class {
 
 /// The features of this layer. The lower 32 bits belong to the layers above.
 pub(super) mod feature {
-    /// A node that does not listen accepts bulk messages on the call lane.
+    /// A node that does not listen accepts bulk messages on the call lane. Only 0.4.0 checks it.
     pub(crate) const BULK_AS_CALLS: u64 = 1 << 32;
     /// The sender is a relay if it listens, and otherwise uses relays.
     pub(crate) const RELAY: u64 = 1 << 33;

@@ -19,7 +19,7 @@ use self::connections::Bulk;
 use super::{
     access::rights::{Denied, Rights, Verb},
     direct::connect::Opened,
-    hello::{Terms, feature},
+    hello::Terms,
     hub::Hub,
     limits::HEAD_BYTES_MAX,
     message::{Lane, Message, Order, Pieces, Refused, Why},
@@ -351,9 +351,7 @@ impl Link {
 
     /// The lane that carries the messages for `lane`. A peer without an address gets no bulk connection.
     fn carrier_of(&self, lane: Lane) -> Lane {
-        let is_diverted = lane == Lane::Bulk
-            && self.0.address.is_none()
-            && self.0.terms.features & feature::BULK_AS_CALLS != 0;
+        let is_diverted = lane == Lane::Bulk && self.0.address.is_none();
         if is_diverted { Lane::Call } else { lane }
     }
 
@@ -363,9 +361,6 @@ impl Link {
             if bytes > max {
                 return Err(Why::TooLarge { bytes, max });
             }
-        }
-        if self.carrier_of(lane) == Lane::Bulk && self.0.address.is_none() {
-            return Err(Why::NoAddress);
         }
         Ok(())
     }

@@ -131,7 +131,7 @@ pub enum Why {
     /// The link is closed or closing.
     #[error("the link is closed: dial the peer again")]
     Closed,
-    /// The peer does not listen, and is of a release that takes bulk only on a connection dialed to it.
+    /// Never returned: a peer that does not listen gets bulk messages on the call lane.
     #[error("the peer does not listen, so no bulk connection can be dialed: let it connect first")]
     NoAddress,
 }
