@@ -7,7 +7,7 @@
 //!   until its task has been scheduled again.
 
 use std::{
-    io::{self, IoSlice},
+    io,
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -75,17 +75,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<S> {
     ) -> Poll<io::Result<usize>> {
         ready!(self.written.poll(cx));
         let written = Pin::new(&mut self.socket).poll_write(cx, bytes);
-        self.written.count(&written);
-        written
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        ready!(self.written.poll(cx));
-        let written = Pin::new(&mut self.socket).poll_write_vectored(cx, slices);
         self.written.count(&written);
         written
     }
