@@ -4,7 +4,6 @@ use std::{
     convert::Infallible,
     error::Error,
     io,
-    net::SocketAddr,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -29,6 +28,7 @@ use super::{
     admission::{Admission, host, is_loopback, parse_address},
     buffers::keep_freed_frames,
     direct::connect,
+    gateway::target_of,
     hedge::HedgedTcp,
     hello::feature,
     hub::{Command, Counters, Hub},
@@ -344,11 +344,7 @@ pub(super) fn announce(address: &str, identity: &Identity) -> Result<String, Net
 /// libp2p sets `SO_REUSEPORT`, with which two nodes would silently share a port. A plain bind shows
 /// whether another process already listens there. As in libp2p, an IPv6 address is for IPv6 only.
 fn refuse_taken(address: &Multiaddr) -> io::Result<()> {
-    let (Some(host), Some(Protocol::Tcp(port @ 1..))) = (host(address), address.iter().nth(1))
-    else {
-        return Ok(());
-    };
-    let address = SocketAddr::from((host, port));
+    let Some(address) = target_of(address).filter(|it| it.port() != 0) else { return Ok(()) };
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
