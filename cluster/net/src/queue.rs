@@ -305,7 +305,6 @@ impl Queue {
         inner.bytes < before && inner.messages < self.messages_max
     }
 
-    /// No code that can panic runs under the lock, so a poisoned one is still consistent.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock()
     }

@@ -296,8 +296,6 @@ impl Certified {
         Ok((own, grant, revocations))
     }
 
-    /// No code that can panic runs under the lock, so its content is consistent even if it is
-    /// poisoned.
     fn credentials(&self) -> MutexGuard<'_, Credentials> {
         self.credentials.lock()
     }
