@@ -12,7 +12,7 @@ use mobula_actors::carrier::{Address, Monitor};
 use mobula_actors::id::{ActorId, Epoch};
 use mobula_actors::interchange::{AnyRef, Borrowed};
 use mobula_actors::{Exit, Why};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::frames::ProtocolError;
 use super::link::THERE;
@@ -64,7 +64,7 @@ impl References {
     /// Says which actor the child is.
     pub(super) fn set_own_actor(&self, actor: ActorId) {
         if let Self::Child(known) = self {
-            lock(known).me = Some(actor);
+            known.lock().me = Some(actor);
         }
     }
 
@@ -72,9 +72,9 @@ impl References {
     pub(super) fn lend(&self, actor: &dyn AnyRef) -> Result<(u32, bool), Why> {
         let id = actor.id();
         match self {
-            Self::Node(given) => Ok((lock(given).lend(actor)?, false)),
+            Self::Node(given) => Ok((given.lock().lend(actor)?, false)),
             Self::Child(_) if id.origin == REMOTE_ORIGIN => Ok((id.number as u32, false)),
-            Self::Child(known) => lock(known).lend(actor),
+            Self::Child(known) => known.lock().lend(actor),
         }
     }
 
@@ -85,7 +85,7 @@ impl References {
             (Some(actor), _) => Some(Borrowed::Here(actor)),
             (None, Self::Child(_)) => (number < OWN).then_some(Borrowed::There(there)),
             (None, Self::Node(given)) => {
-                let is_new = number >= OWN && lock(given).has_room();
+                let is_new = number >= OWN && given.lock().has_room();
                 is_new.then_some(Borrowed::Unknown(there))
             }
         }
@@ -94,7 +94,7 @@ impl References {
     /// On a node, `actor` stands in for the one that the child means by a number.
     pub(super) fn stand_in(&self, number: u32, actor: &dyn AnyRef) {
         if let Self::Node(given) = self {
-            let mut given = lock(given);
+            let mut given = given.lock();
             given.numbers.insert(actor.id(), number);
             given.actors.insert(number, actor.to_arc());
         }
@@ -107,11 +107,11 @@ impl References {
         }
         let actor = match self {
             Self::Node(given) => {
-                let given = &mut *lock(given);
+                let given = &mut *given.lock();
                 removed(&mut given.actors, &mut given.numbers, number)
             }
             Self::Child(known) => {
-                let known = &mut *lock(known);
+                let known = &mut *known.lock();
                 removed(&mut known.lent, &mut known.numbers, number)
             }
         };
@@ -124,29 +124,29 @@ impl References {
     /// The child has ended, with all its actors.
     pub(super) fn end(&self) {
         let Self::Node(given) = self else { return };
-        let own = lock(given).actors.extract_if(|number, _| *number >= OWN).collect::<Vec<_>>();
+        let own = given.lock().actors.extract_if(|number, _| *number >= OWN).collect::<Vec<_>>();
         own.into_iter().for_each(|(_, actor)| actor.stop(Exit::Killed));
     }
 
     /// The actor on this side that the other one was given under this number.
     pub(super) fn get(&self, number: u32) -> Option<Arc<dyn AnyRef>> {
         match self {
-            Self::Node(given) => lock(given).actors.get(&number).cloned(),
-            Self::Child(known) => lock(known).lent.get(&number).cloned(),
+            Self::Node(given) => given.lock().actors.get(&number).cloned(),
+            Self::Child(known) => known.lock().lent.get(&number).cloned(),
         }
     }
 
     /// Keeps a monitor of the child's until [`ended`](Self::ended).
     pub(super) fn await_end(&self, number: u32, monitor: Monitor) {
         if let Self::Child(known) = self {
-            lock(known).monitors.entry(number).or_default().push(monitor);
+            known.lock().monitors.entry(number).or_default().push(monitor);
         }
     }
 
     /// The monitor that was set first, of those that wait for that actor.
     pub(super) fn ended(&self, number: u32) -> Option<Monitor> {
         let Self::Child(known) = self else { return None };
-        let mut known = lock(known);
+        let mut known = known.lock();
         let monitors = known.monitors.get_mut(&number)?;
         let monitor = (!monitors.is_empty()).then(|| monitors.remove(0));
         if monitors.is_empty() {
@@ -222,9 +222,4 @@ fn removed(
 /// A number is not used again. There are more than a process can use up.
 fn next(last: u32) -> Result<u32, Why> {
     if last + 1 < OWN { Ok(last + 1) } else { Err(Why::TooManyCalls) }
-}
-
-fn lock<T>(known: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code of the user runs under these locks.
-    known.lock()
 }
