@@ -262,7 +262,7 @@ impl<P: Peer> Gossip<P> {
         if !self.swim.is_connected(from) {
             return;
         }
-        let Some(Frame { updates, body }) = Frame::decode(bytes, self.swim.config()) else {
+        let Some(Frame { updates, body }) = Frame::decode(bytes, &self.swim.config) else {
             self.violations += 1;
             out.push(Output::Event(Event::Violation { from }));
             return;

@@ -137,10 +137,6 @@ impl<P: Peer> Swim<P> {
         }
     }
 
-    pub(super) fn config(&self) -> &Config {
-        &self.config
-    }
-
     pub(super) fn listens_at(&mut self, address: String) {
         self.table.set_address(self.me, &address);
         self.config.address = address;
