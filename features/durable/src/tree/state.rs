@@ -8,7 +8,6 @@ use tokio::sync::{Notify, watch};
 use super::format::{ChildRecord, Record};
 use crate::limits::TREE_BYTES_MAX;
 use crate::run::{Halt, Run};
-use crate::store::sql;
 use crate::time::Millis;
 
 /// The size of the changes from which a tree is written as a whole, if they also outweigh it.
@@ -90,8 +89,7 @@ impl TreeState {
     pub(super) async fn save(&self, run: &mut Run) -> Result<(), Halt> {
         let (record, confirms, version) = self.inner.lock().take_unsaved();
         if record.is_whole {
-            let earlier = "DELETE FROM mobula_record WHERE actor = $1 AND sequence <= $2";
-            run.stage(sql!(earlier, run.id, run.sequence));
+            run.forget_records();
         }
         run.commit(&record).await?;
         confirms.into_iter().for_each(|confirm| confirm());
