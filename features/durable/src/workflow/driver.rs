@@ -201,7 +201,7 @@ impl WorkflowDriver<'_> {
                 || state.wants_messages
                 || state.next_input.is_some()
                 || state.is_over()
-                || state.condition(self.workflows.keep) != self.run.condition;
+                || state.condition() != self.run.condition;
             if is_ready { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
@@ -351,7 +351,7 @@ impl WorkflowDriver<'_> {
         state.messages.drain(..).for_each(|message| self.run.send(message));
         state.statements.drain(..).for_each(|statement| self.run.stage(statement));
         state.asks.drain(..).for_each(|(_, ask)| self.run.send(ask));
-        self.run.set_condition(state.condition(self.workflows.keep));
+        self.run.set_condition(state.condition());
         Ok(std::mem::take(&mut state.unsaved))
     }
 

@@ -166,22 +166,22 @@ impl State {
     }
 
     /// Returns what the journal should say. An ended workflow is woken after `keep` to be deleted.
-    pub(super) fn condition(&self, keep: Duration) -> Condition {
-        let mut condition = self.condition_without_warning(keep);
+    pub(super) fn condition(&self) -> Condition {
+        let mut condition = self.condition_without_warning();
         if let Some(warning) = self.history.warnings.first() {
             condition.add_warning(warning);
         }
         condition
     }
 
-    fn condition_without_warning(&self, keep: Duration) -> Condition {
+    fn condition_without_warning(&self) -> Condition {
         if let Some((result, at)) = &self.history.end {
             let (status, reason) = match result {
                 Ok(_) => (Status::Completed, String::new()),
                 Err(StepError::Cancelled) => (Status::Cancelled, String::new()),
                 Err(error) => (Status::Failed, error.to_string()),
             };
-            return Condition::new(status, &reason, Some(at.saturating_add(millis(keep))));
+            return Condition::new(status, &reason, Some(at.saturating_add(millis(self.keep))));
         }
         let next = self.waits.values().min_by_key(|wait| wait.wake_at.unwrap_or(Millis::MAX));
         let has_work = self.busy > 0 || self.is_in_turn || self.waits.len() < self.open_steps;
