@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
 use mobula_actors::Fault;
 
 use super::{Block, BlockIndex, Chunk, Outline, Reader, Source};
@@ -44,7 +45,7 @@ impl Source for Batches {
         &self.outline
     }
 
-    fn reader(&self, _: usize) -> Box<dyn Reader + '_> {
+    fn reader_of(&self, _: SchemaRef, _: usize) -> Box<dyn Reader + '_> {
         Box::new(self)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow::array::{LargeBinaryArray, RecordBatch, StringArray};
 use arrow::buffer::OffsetBuffer;
-use arrow::datatypes::{DataType, Field, Schema};
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 
 use super::listing::Listing;
 use super::{Chunk, Format, Outline, Reader, Source};
@@ -53,7 +53,7 @@ impl Source for Files {
         &self.outline
     }
 
-    fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_> {
+    fn reader_of(&self, _: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
         Box::new(FileReader { source: self, chunk_bytes })
     }
 }

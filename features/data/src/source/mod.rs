@@ -45,12 +45,12 @@ pub(crate) trait Source: Send + Sync {
     fn outline(&self) -> &Outline;
 
     /// A reader whose chunks have about `chunk_bytes`.
-    fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_>;
+    fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_> {
+        self.reader_of(self.outline().schema.clone(), chunk_bytes)
+    }
 
     /// A reader of the same rows that may leave out all other columns than these.
-    fn reader_of(&self, _columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
-        self.reader(chunk_bytes)
-    }
+    fn reader_of(&self, columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_>;
 
     /// Whether any reader of Parquet would find the same rows in its files.
     #[cfg(feature = "sql")]

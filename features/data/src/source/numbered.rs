@@ -31,10 +31,6 @@ impl Source for Numbered {
         &self.outline
     }
 
-    fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_> {
-        Box::new(NumberingReader(self.source.reader(chunk_bytes)))
-    }
-
     fn reader_of(&self, columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
         let stored = self.source.outline().own_columns(&columns);
         Box::new(NumberingReader(self.source.reader_of(stored, chunk_bytes)))

@@ -186,10 +186,6 @@ impl Source for Files {
         &self.outline
     }
 
-    fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_> {
-        self.reader_of(self.outline.schema.clone(), chunk_bytes)
-    }
-
     fn reader_of(&self, columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
         Box::new(FileReader { source: self, columns, chunk_bytes, file: None, cursor: None })
     }

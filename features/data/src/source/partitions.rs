@@ -58,10 +58,6 @@ impl Source for Partitioned {
         &self.outline
     }
 
-    fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_> {
-        Box::new(PartitionReader { source: self, rows: self.files.reader(chunk_bytes) })
-    }
-
     fn reader_of(&self, columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
         let rows = self.files.reader_of(self.files.outline().own_columns(&columns), chunk_bytes);
         Box::new(PartitionReader { source: self, rows })

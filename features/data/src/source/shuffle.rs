@@ -82,10 +82,6 @@ impl Source for Shuffled {
         &self.outline
     }
 
-    fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_> {
-        self.reader_of(self.outline.schema.clone(), chunk_bytes)
-    }
-
     fn reader_of(&self, columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
         let rows = self.source.reader_of(columns, WINDOW_BYTES as usize);
         Box::new(WindowReader { source: self, rows, chunk_bytes, window: None })

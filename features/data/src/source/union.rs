@@ -47,10 +47,6 @@ impl Source for Union {
         &self.outline
     }
 
-    fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_> {
-        self.reader_of(self.outline.schema.clone(), chunk_bytes)
-    }
-
     fn reader_of(&self, columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
         Box::new(UnionReader { union: self, columns, chunk_bytes, current: None })
     }

@@ -119,10 +119,6 @@ impl Source for Section {
         &self.outline
     }
 
-    fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_> {
-        self.reader_of(self.outline.schema.clone(), chunk_bytes)
-    }
-
     fn reader_of(&self, columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
         let rows = self.source.reader_of(columns.clone(), chunk_bytes);
         Box::new(SectionReader { rows, columns, start: self.start })
