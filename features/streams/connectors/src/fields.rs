@@ -19,7 +19,9 @@ pub(crate) struct Text<'a>(#[serde(borrow)] pub(crate) Cow<'a, str>);
 /// # Errors
 /// Fails unless the text is an object in JSON.
 pub fn fields(object: &str) -> serde_json::Result<Fields<'_>> {
-    serde_json::Deserializer::from_str(object).deserialize_map(Collector)
+    let mut parser = serde_json::Deserializer::from_str(object);
+    let fields = parser.deserialize_map(Collector)?;
+    parser.end().map(|()| fields)
 }
 
 struct Collector;

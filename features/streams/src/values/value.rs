@@ -6,9 +6,8 @@ use std::fmt;
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
 use chrono::{DateTime, Datelike, NaiveTime, SecondsFormat, Utc};
-use mobula_connectors::{LIKELY_SECONDS, iso_time};
-use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use mobula_connectors::{LIKELY_SECONDS, fields, iso_time};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::Misfit;
@@ -198,8 +197,7 @@ impl Value<'_> {
 
     /// Takes an object, or a text that has one.
     pub(super) fn members(&self) -> Result<Vec<(Cow<'_, str>, Value<'_>)>, Misfit> {
-        let mut parser = serde_json::Deserializer::from_str(&self.text);
-        let members = parser.deserialize_map(Members).and_then(|it| parser.end().map(|()| it));
+        let members = fields(&self.text);
         let member = |(name, json)| match Value::of(json, self.depth + 1) {
             Ok(value) => Ok((name, value)),
             Err(misfit) => Err(misfit.within(name)),
@@ -253,23 +251,4 @@ fn written_out(number: &str) -> Option<String> {
         (whole, "") => format!("{sign}{whole}"),
         (whole, fraction) => format!("{sign}{whole:0>1}.{fraction}"),
     })
-}
-
-/// Collects the members of an object in their order, without parsing their values.
-struct Members;
-
-impl<'a> Visitor<'a> for Members {
-    type Value = Vec<(Cow<'a, str>, &'a str)>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<M: MapAccess<'a>>(self, mut map: M) -> Result<Self::Value, M::Error> {
-        let mut members = Vec::new();
-        while let Some((Text(name), value)) = map.next_entry::<_, &RawValue>()? {
-            members.push((name, value.get()));
-        }
-        Ok(members)
-    }
 }
