@@ -66,7 +66,6 @@ pub(crate) struct Post {
     pub(super) links: OnceLock<HashMap<usize, UnboundedSender<Letter>>>,
 }
 
-#[derive(Default)]
 pub(super) struct Children {
     pub(super) readers: HashMap<usize, ActorRef<ReaderMsg>>,
     pub(super) workers: HashMap<usize, ActorRef<WorkerMsg>>,
