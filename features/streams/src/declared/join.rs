@@ -13,7 +13,7 @@ use bytes::Bytes;
 use mobula_actors::Wire;
 use serde::{Deserialize, Serialize};
 
-use super::keys::{encode, live};
+use super::keys::live;
 use super::{Declaration, Declared, Reach, as_json};
 use crate::batch::{Batch, Event, Events, Place, Stamp, hash, typed};
 use crate::error::{Halt, Work, catch_panic};
@@ -23,7 +23,7 @@ use crate::limits::WINDOW_LENGTH_MAX;
 use crate::steps::keyed::{KeyOf, StageName};
 use crate::steps::plain::each;
 use crate::steps::scope::text_if_unrecorded;
-use crate::steps::table::{Occasion, StateTable};
+use crate::steps::table::{Occasion, StateTable, encode};
 use crate::steps::{Doubt, Form, Holdings, Scope, Stage};
 use crate::time::Millis;
 use crate::windows::Origin;
@@ -267,7 +267,7 @@ impl<L: Wire, R: Wire, U: Wire> Stage for Joining<L, R, U> {
         _: &'a mut Scope,
     ) -> Work<'a, Vec<(u8, Bytes)>> {
         self.table.sweep(now);
-        let saved = self.table.save(whole, encode);
+        let saved = self.table.save(whole, |state, bytes| encode(state, bytes));
         Box::pin(ready(saved.map_err(|error| error.halt_of_declared(self.pairs.name.kind()))))
     }
 

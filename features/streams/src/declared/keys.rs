@@ -1,8 +1,8 @@
-//! Decodes and encodes the states of a declared stage.
+//! Decodes the states of a declared stage.
 
 use mobula_actors::Wire;
 
-use crate::error::{Halt, Repair, catch_panic};
+use crate::error::{Halt, Repair};
 use crate::steps::table::State;
 
 /// Returns the state of a key, which is created or decoded first if necessary.
@@ -22,8 +22,4 @@ pub(super) fn live<'a, S: Default + Wire>(
             })?,
         });
     }
-}
-
-pub(super) fn encode<S: Wire>(state: &mut S, bytes: &mut Vec<u8>) -> Result<(), String> {
-    catch_panic(|| rmp_serde::encode::write_named(bytes, state))?.map_err(|error| error.to_string())
 }

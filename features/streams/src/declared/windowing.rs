@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use super::aggregation::Aggregation;
 use super::group::Group;
-use super::keys::{encode, live};
+use super::keys::live;
 use super::shape::Shape;
 use super::{Declaration, Declared, Reach, as_json};
 use crate::actor::Order;
@@ -26,7 +26,7 @@ use crate::error::{Halt, Work, catch_panic};
 use crate::format::{Gap, Shards, Tick};
 use crate::steps::keyed::StageName;
 use crate::steps::scope::{SKIPPED, text_if_unrecorded};
-use crate::steps::table::{Occasion, StateTable};
+use crate::steps::table::{Occasion, StateTable, encode};
 use crate::steps::{Doubt, Form, Holdings, Keyed, Scope, Stage};
 use crate::time::{Millis, NEVER};
 use crate::windows::{Origin, Window};
@@ -460,7 +460,7 @@ impl<A: Aggregation> Stage for Windowing<A> {
             if self.sender.aggregation.needs_compaction() {
                 self.compact(scope).await?;
             }
-            let saved = self.table.save(whole, encode);
+            let saved = self.table.save(whole, |state, bytes| encode(state, bytes));
             saved.map_err(|error| error.halt_of_declared(self.sender.name.kind()))
         })
     }

@@ -23,11 +23,11 @@ use std::future::ready;
 use bytes::Bytes;
 
 use self::call::Call;
-use self::state::{Live, encode};
+use self::state::Live;
 use self::undo::CallLog;
 use super::keyed::{KeyOf, StageName};
 use super::scope::text_if_unrecorded;
-use super::table::{Occasion, StateTable};
+use super::table::{Occasion, StateTable, encode};
 use super::{Form, Holdings, Scope, Stage};
 use crate::actor::{StreamActor, StreamContext};
 use crate::batch::{Batch, Event, Events, Place, Stamp, typed};

@@ -3,9 +3,8 @@
 use super::undo::CallNumber;
 use super::unknown::UnknownFields;
 use crate::actor::StreamActor;
-use crate::error::catch_panic;
 use crate::limits::STATE_BYTES_MAX;
-use crate::steps::table::State;
+use crate::steps::table::{State, encode};
 use crate::time::Millis;
 use crate::windows::having_missed;
 
@@ -67,10 +66,6 @@ impl<A: StreamActor> Live<A> {
         self.last_call = None;
         self.unknown.as_ref().map_or(Ok(()), |unknown| unknown.add_to(bytes))
     }
-}
-
-pub(super) fn encode<A: StreamActor>(actor: &A, bytes: &mut Vec<u8>) -> Result<(), String> {
-    catch_panic(|| rmp_serde::encode::write_named(bytes, actor))?.map_err(|error| error.to_string())
 }
 
 /// Returns a state as a checkpoint would have it, or why no checkpoint can.

@@ -20,6 +20,7 @@ use smallvec::SmallVec;
 
 use self::entry::{Entry, HIDDEN, Lifetimes};
 pub(crate) use self::entry::{Hiding, State};
+pub(crate) use self::stored::encode;
 use super::Holdings;
 use crate::actor::Order;
 use crate::format::{SHARDS, shard_of};

@@ -1,11 +1,12 @@
 //! Writes the keys of a table to a checkpoint, and reads them from one.
 
 use bytes::Bytes;
+use serde::Serialize;
 
 use super::entry::{Entry, HIDDEN, Past, State};
 use super::{Key, Shard, StateTable, earlier};
 use crate::actor::Order;
-use crate::error::Halt;
+use crate::error::{Halt, catch_panic};
 use crate::format::{Section, Shards, StoredKey, shard_of};
 use crate::limits::STATE_BYTES_MAX;
 use crate::time::Millis;
@@ -175,6 +176,11 @@ impl SectionWriter {
             self.open.clear();
         }
     }
+}
+
+/// Appends a state in Rust to a buffer, as a checkpoint has it.
+pub(crate) fn encode<S: Serialize>(state: &S, bytes: &mut Vec<u8>) -> Result<(), String> {
+    catch_panic(|| rmp_serde::encode::write_named(bytes, state))?.map_err(|error| error.to_string())
 }
 
 /// Estimates the memory that a key takes. A deleted key takes none.
