@@ -49,15 +49,12 @@ pub(crate) struct RecordedReplica {
 }
 
 impl Record {
-    /// Returns the nodes of the selected replicas, by their ids in the tree.
-    pub(crate) fn children(
-        &self,
-        is_selected: impl Fn(usize, &RecordedReplica) -> bool,
-    ) -> BTreeMap<String, NodeId> {
+    /// Returns the nodes of the replicas, by their ids in the tree.
+    pub(crate) fn children(&self) -> BTreeMap<String, NodeId> {
         let mut children = BTreeMap::new();
         for (index, pool) in self.pools.iter().enumerate() {
-            let selected = pool.replicas.iter().filter(|replica| is_selected(index, replica));
-            children.extend(selected.map(|it| (child_id(LABELS[index], it.number), it.node)));
+            let replicas = pool.replicas.iter();
+            children.extend(replicas.map(|it| (child_id(LABELS[index], it.number), it.node)));
         }
         children
     }

@@ -19,6 +19,7 @@ use crate::control::controller::Controller;
 use crate::control::follower::{Contact, Follower};
 use crate::control::home::is_leaving;
 use crate::control::orders::{Control, Orders};
+use crate::control::record::Record;
 use crate::control::scaler::Scaling;
 use crate::control::tree::ReplicaTree;
 use crate::control::version::{StoredSpec, Version};
@@ -168,7 +169,7 @@ impl<M: Protocol> Standby<M> {
                 let _ =
                     tokio::time::timeout(LEAVE_TIMEOUT, extension::gone(node, record.root)).await;
             }
-            let replicas = record.map(|record| record.children(|_, _| true)).unwrap_or_default();
+            let replicas = record.map(Record::children).unwrap_or_default();
             ReplicaTree::on_cluster(node, &self.balancer.name, &version, replicas).await
         };
         Controller::new(node, self.balancer.clone(), scaling, self.on_partition, Some(spec), tree)
