@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use mobula_actors::{Actor, Fault, Spec};
+use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{
-    MODEL_HEALTH_TIMEOUT, SERVER_HEALTH_TIMEOUT, SERVER_START_TIMEOUT, SERVER_STOP_TIMEOUT,
-};
+use crate::limits::{MODEL_HEALTH_TIMEOUT, SERVER_HEALTH_TIMEOUT};
 
 pub(super) const PORT: &str = "{port}";
 pub(super) const SOCKET: &str = "{socket}";
@@ -110,9 +108,4 @@ impl ServerCommand {
         let values = self.variables.iter().map(|(_, value)| value);
         self.words.iter().chain(values).any(|text| text.contains(placeholder))
     }
-}
-
-/// Gives an actor the time that its server needs to start and to stop.
-pub(crate) fn with_server_timeouts<A: Actor>(spec: Spec<A>) -> Spec<A> {
-    spec.start_timeout(SERVER_START_TIMEOUT).shutdown(SERVER_STOP_TIMEOUT + Duration::from_secs(2))
 }

@@ -23,12 +23,11 @@ use mobula_resources::process::roster::Roster;
 use tokio::sync::{oneshot, watch};
 
 pub use self::command::ServerCommand;
-pub(crate) use self::command::with_server_timeouts;
 use self::message::Message;
 pub use self::message::ProxyMsg;
 use self::process::ServerProcess;
 use self::upstream::Upstream;
-use crate::limits::SERVER_STOP_TIMEOUT;
+use crate::limits::{SERVER_START_TIMEOUT, SERVER_STOP_TIMEOUT};
 
 /// An actor that runs an HTTP server in a child process, and forwards requests to it.
 ///
@@ -59,7 +58,9 @@ impl ServerCommand {
     /// Returns the spec of its actor, which has 10 minutes to become healthy.
     #[must_use]
     pub fn spec(self) -> Spec<Sidecar> {
-        with_server_timeouts(Sidecar::spec(self))
+        Sidecar::spec(self)
+            .start_timeout(SERVER_START_TIMEOUT)
+            .shutdown(SERVER_STOP_TIMEOUT + Duration::from_secs(2))
     }
 }
 
