@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use futures::future::join_all;
 use mobula_actors::Fault;
 use mobula_actors::id::NodeId;
-use mobula_node::{Member, Node, Standing, extension};
+use mobula_node::{Member, Node, Standing};
 
 use super::ServiceKeeper;
 use super::message::KeeperMsg;
+use crate::control::replica::node_of;
 use crate::control::reports::{ReportMsg, qualified};
 use crate::python::code::REPLICA;
 
@@ -20,7 +21,7 @@ pub(in crate::python) fn lasting(node: &Node) -> Vec<NodeId> {
 
 pub(in crate::python) async fn controller_of(node: &Node, service: &str) -> Option<NodeId> {
     let controller = node.lookup::<ReportMsg>(&qualified(service)).await.ok()?;
-    Some(controller.address(&extension::carrier(node)?)?.node)
+    node_of(&node.downgrade(), &controller)
 }
 
 /// Returns the names of the services that run on the cluster.
