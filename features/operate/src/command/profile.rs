@@ -26,7 +26,7 @@ pub struct ProfileArgs {
 
 pub(super) async fn profile(args: ProfileArgs) -> Result<()> {
     let source = observe(&args.cluster).await?;
-    let ids = watch::resolve(&source, Some(args.actor)).await?;
+    let ids = watch::resolve(&source, args.actor).await?;
     let [id] = &ids[..] else {
         return Err(ids.join(", ")).context("several actors match; choose one");
     };

@@ -222,15 +222,14 @@ async fn names_in_log(source: &Source, name: Option<String>) -> Result<Vec<Strin
     let is_owner =
         pages::entry::page(&source.survey().await?, &Params::default(), &name).await.is_some();
     let owners = if is_owner { pages::logs::owner_names(&name) } else { Vec::new() };
-    match resolve(source, Some(name)).await {
+    match resolve(source, name).await {
         Ok(ids) => Ok([ids, owners].concat()),
         Err(error) if owners.is_empty() => Err(error),
         Err(_) => Ok(owners),
     }
 }
 
-pub(super) async fn resolve(source: &Source, actor: Option<String>) -> Result<Vec<String>> {
-    let Some(actor) = actor else { return Ok(Vec::new()) };
+pub(super) async fn resolve(source: &Source, actor: String) -> Result<Vec<String>> {
     if text::parse_actor_id(&actor).is_some() {
         return Ok(vec![actor]);
     }
