@@ -58,7 +58,7 @@ fn sections(survey: &Survey<'_>, tables: Vec<(NodeId, StatusTable)>) -> Vec<Sect
     // Several nodes may have a copy of a row, as of the output of a job.
     rows.dedup_by(|one, other| one.values == other.values);
     let titles: Vec<_> = plain.iter().map(|(_, table)| table.title.clone()).collect();
-    let mut plain: Vec<_> = services::tables(survey, plain, usize::MAX).collect();
+    let mut plain: Vec<_> = services::tables(survey, plain).collect();
     plain.sort_by_key(|table| titles.iter().position(|title| *title == table.title));
     // The rows of this page have no pages of their own.
     for cell in plain.iter_mut().flat_map(|table| &mut table.rows).flatten() {

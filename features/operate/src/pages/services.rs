@@ -35,9 +35,8 @@ pub(super) async fn page(survey: &Survey<'_>, params: &Params, topic: Option<Top
 pub(super) fn tables(
     survey: &Survey<'_>,
     reported: Vec<(NodeId, StatusTable)>,
-    limit: usize,
 ) -> impl Iterator<Item = PageTable> {
-    merged(survey, reported, limit, |_, _, rows| rows)
+    merged(survey, reported, usize::MAX, |_, _, rows| rows)
 }
 
 /// `sum_up` gets the title, the columns and the rows of each table, and may join further rows.
