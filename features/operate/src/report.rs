@@ -330,6 +330,3 @@ pub(crate) fn unix_us(time: SystemTime) -> u64 {
 pub(crate) fn now_us() -> u64 {
     unix_us(SystemTime::now())
 }
-
-/// The prefix of the label that carries the name of a node.
-pub(crate) const NAME_LABEL: &str = mobula_node::NodeConfig::NAME_LABEL;

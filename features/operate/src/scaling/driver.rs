@@ -16,7 +16,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use mobula_actors::{Actor, ActorRef, Context, Fault, protocol};
 use mobula_decisions::placement::Capacity;
-use mobula_node::{Member, Node, Registration, Singleton, Standing};
+use mobula_node::{Member, Node, NodeConfig, Registration, Singleton, Standing};
 use serde::{Deserialize, Serialize};
 
 use super::packing::Group;
@@ -25,7 +25,6 @@ use super::provider::{DynProvider, Instance, NodeGroup};
 use super::service::{LABEL, Scaling, ScalingMsg, own_status};
 use super::snapshot::{NodeLoad, Offer, Snapshot};
 use crate::error::{Context as _, OperateError, Result};
-use crate::report::NAME_LABEL;
 use crate::text::plural;
 
 pub(super) const NAME: &str = "mobula.autoscaler";
@@ -134,7 +133,7 @@ impl Term {
     async fn begin(node: &Node, config: &Config, driver: ActorRef<Round>) -> Option<Self> {
         let mut own = own_status(node)?;
         // Unless the offer is stated, a new node is taken to be like this one, but for its name.
-        own.labels.retain(|label| !label.starts_with(NAME_LABEL));
+        own.labels.retain(|label| !label.starts_with(NodeConfig::NAME_LABEL));
         let own = Offer { capacity: own.total, kinds: own.kinds, labels: own.labels };
         Some(Self {
             registration: config.singleton.try_claim(node, &driver).await.ok()?,
