@@ -8,7 +8,6 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use mobula_actors::demand::amounts;
 use mobula_decisions::placement::{Capacity, Device, host};
 use mobula_environments::script;
 use mobula_http::shutdown_signal;
@@ -22,7 +21,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use super::actor::DeclaredActor;
 use super::{Declaration, NEEDS, beside_the_node, mobula};
 use crate::command::render::note;
-use crate::command::words::{parsed, values_of, without};
+use crate::command::words::{counters, parsed, without};
 use crate::error::{Context, OperateError, Result};
 
 /// The variable with the folder that tells a trial how to join.
@@ -138,10 +137,6 @@ fn capacity() -> Capacity {
     let detected = host::detect();
     let cores = parsed::<u16>("--cpus", &args).map(|cores| u32::from(cores) * 1_000);
     let cpu_milli = cores.unwrap_or_else(|| detected.cpu_milli.max(1_000));
-    let mut capacity =
-        Capacity { cpu_milli, devices: vec![Device::whole(1 << 40); gpus], ..detected };
-    for (name, units) in values_of("--resource", &args).filter_map(|it| it.rsplit_once('=')) {
-        amounts::set(&mut capacity.counters, name, amounts::to_parts(units.parse().unwrap_or(0.0)));
-    }
-    capacity
+    let devices = vec![Device::whole(1 << 40); gpus];
+    Capacity { cpu_milli, devices, counters: counters(&args), ..detected }
 }

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 
 use bytesize::ByteSize;
 use clap::Args;
-use mobula_actors::demand::amounts;
 use mobula_command::{amount, name_and_value};
 use mobula_decisions::placement::{Capacity, Device};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
-use crate::command::words::{parsed, values_of};
+use crate::command::words::{counters, parsed};
 
 const NODES_MAX: u16 = 1_000;
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
@@ -162,16 +161,12 @@ impl Pods {
     pub(super) fn capacity(&self, args: &[String]) -> Capacity {
         let cores = parsed("--cpus", args).unwrap_or_else(|| self.cpus().max(1.0));
         let gpus = parsed("--gpus", args).unwrap_or_else(|| self.gpus());
-        let mut counters = BTreeMap::new();
-        for (name, units) in values_of("--resource", args).filter_map(|it| it.rsplit_once('=')) {
-            amounts::set(&mut counters, name, amounts::to_parts(units.parse().unwrap_or(0.0)));
-        }
         Capacity {
             cpu_milli: (cores * 1_000.0).round() as u32,
             memory_bytes: self.memory_mib().saturating_mul(1 << 20) / 10 * 7,
             // The memory of a GPU is not known before its node runs.
             devices: vec![Device::whole(1 << 40); gpus.into()],
-            counters,
+            counters: counters(args),
             actors: 1,
         }
     }
