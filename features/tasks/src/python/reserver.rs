@@ -2,7 +2,6 @@
 
 use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, Reply, SpawnBoxed, SpawnError, protocol};
-use mobula_environments::Python;
 use mobula_net::Verb;
 use mobula_node::{Extension, Member, Node, Reservation, ReservationSpec, WeakNode};
 use serde::{Deserialize, Serialize};
@@ -24,10 +23,7 @@ pub(super) async fn reserve_detached(
     node: &Node,
     spec: ReservationSpec,
 ) -> Result<Result<Reservation, SpawnError>, Fault> {
-    let lasts = |member: &Member| {
-        let is_current = member.labels.iter().any(|label| label == Python::LABEL);
-        runs_python(member) && is_current && member.is_available()
-    };
+    let lasts = |member: &Member| runs_python(member) && member.is_available();
     let member = node.members().into_iter().find(lasts);
     let reserver = member.and_then(|member| node.extension_on::<Reserver>(member.node));
     let no_node = || Fault::new("no lasting node runs Python: start one with `mobula node`");
