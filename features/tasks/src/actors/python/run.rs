@@ -127,9 +127,7 @@ impl Run {
         worker.outbox.actor.get_or_init(|| self.lease.actor.id());
         if let Origin::Attached { creator, .. } = self.origin {
             worker.outbox.creator.get_or_init(|| (creator, self.secret));
-        }
-        // The job of a detached actor has no terminal, and logs the output itself.
-        if matches!(self.origin, Origin::Attached { .. }) {
+            // The job of a detached actor has no terminal, and logs the output itself.
             worker.log_output_as(self.lease.actor.id());
         }
         if let Some(state) = state {
