@@ -387,16 +387,13 @@ impl Objects {
 
     async fn push_chunks(&self, to: NodeId, number: u64, mut rest: Bytes) {
         let Some(link) = self.peers.link(to) else { return };
-        let mut lane = Lane::Bulk;
         while !rest.is_empty() {
             let payload = rest.split_to(CHUNK_BYTES_MAX.min(rest.len()));
             let mut chunk = Message { kind: CHUNK, target: number, head: Bytes::new(), payload };
-            while let Err(refused) = link.push(lane, chunk) {
+            while let Err(refused) = link.push(Lane::Bulk, chunk) {
                 chunk = refused.message;
                 match refused.why {
-                    mobula_net::Why::Full => link.room(lane, chunk.bytes()).await,
-                    // There is only one connection to a node that listens on no address.
-                    mobula_net::Why::NoAddress => lane = Lane::Call,
+                    mobula_net::Why::Full => link.room(Lane::Bulk, chunk.bytes()).await,
                     _ => return,
                 }
             }

@@ -1,7 +1,6 @@
 //! The nodes that an autoscaler can add. A demand that only such a node could hold waits for it.
 //!
-//! A node announces each size as a label: `mobula.grows=CPU,MEMORY,GPUS,LABEL,RESOURCE#AMOUNT`. Nodes of
-//! earlier releases ignore it, and refuse such a demand at once.
+//! A node announces each size as a label: `mobula.grows=CPU,MEMORY,GPUS,LABEL,RESOURCE#AMOUNT`.
 
 use std::time::Duration;
 
