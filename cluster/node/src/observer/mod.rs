@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use mobula_actors::id::NodeId;
 use mobula_actors::wire::Wire;
-use mobula_actors::{CallError, Engine, Protocol, Reply, Why};
+use mobula_actors::{CallError, DEADLINE_MAX, Engine, Protocol, Reply, Why};
 use mobula_decisions::machine::SharedSort;
 use mobula_net::{DialOutcome, Net};
 use thiserror::Error;
@@ -137,7 +137,7 @@ impl NodeBuilder {
         let starting = system.runtime().spawn(Net::start(config, Arc::new(window)));
         let started = starting.await.map_err(|failed| std::io::Error::other(failed).into());
         cluster.peers.set_net(Some(started.and_then(|net| net.map_err(NodeError::Net))?));
-        let first = first(&cluster, &refused, &seeds, Instant::now() + timeout).await?;
+        let first = first(&cluster, &refused, &seeds, deadline_after(timeout)).await?;
         Ok(Observer { cluster, refused, first, _runtime: runtime })
     }
 }
@@ -149,7 +149,7 @@ impl Observer {
     /// # Errors
     /// Returns [`ObserverError::Unanswered`] if the first node does not reply.
     pub async fn status(&self, timeout: Duration) -> Result<Status, ObserverError> {
-        let deadline = Instant::now() + timeout;
+        let deadline = deadline_after(timeout);
         let mut nodes = self.nodes(self.first, deadline).await?;
         let asked = self.each(&nodes, deadline, |count| StatusQuery::Actors { count });
         let answers: HashMap<_, _> = asked.await.into_iter().collect();
@@ -236,7 +236,7 @@ impl Observer {
         node: Option<&NodeStatus>,
         timeout: Duration,
     ) -> Result<Vec<NodeStatus>, CallError> {
-        let deadline = Instant::now() + timeout;
+        let deadline = deadline_after(timeout);
         let asked = match node {
             Some(node) => self.connect(node, deadline).await?,
             None => self.first,
@@ -256,7 +256,7 @@ impl Observer {
         query: Vec<u8>,
         timeout: Duration,
     ) -> Result<Option<Vec<u8>>, CallError> {
-        let deadline = Instant::now() + timeout;
+        let deadline = deadline_after(timeout);
         if self.connect(node, deadline).await? != node.node {
             return Err(CallError::Rejected(Why::Unreachable));
         }
@@ -277,7 +277,7 @@ impl Observer {
         timeout: Duration,
         question: impl Fn(Reply<T>) -> StatusQuery + Copy + Send,
     ) -> Result<(BTreeMap<NodeId, T>, Vec<NodeId>), ObserverError> {
-        let deadline = Instant::now() + timeout;
+        let deadline = deadline_after(timeout);
         let known = self.nodes(self.first, deadline).await?;
         let (mut nodes, mut silent) = (BTreeMap::new(), Vec::new());
         for (node, answer) in self.each(&known, deadline, question).await {
@@ -365,4 +365,8 @@ async fn first(
         };
         failure = ObserverError::Unreached { why };
     }
+}
+
+fn deadline_after(timeout: Duration) -> Instant {
+    Instant::now() + timeout.min(DEADLINE_MAX)
 }

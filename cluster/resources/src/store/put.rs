@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mobula_actors::DEADLINE_MAX;
 use mobula_actors::carrier::BoxFuture;
 use mobula_platform::give_way::Yielder;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -68,7 +69,7 @@ impl IntoFuture for Put {
 
     fn into_future(self) -> Self::IntoFuture {
         let Self { store, bytes, replicas, timeout } = self;
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout.min(DEADLINE_MAX);
         Box::pin(async move {
             if let Some(node) = store.parent() {
                 return child_process::put(node, bytes, replicas, timeout).await;

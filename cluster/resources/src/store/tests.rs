@@ -84,6 +84,13 @@ async fn who_puts_more_than_fits_waits_and_is_told_what_to_do() {
 }
 
 #[tokio::test]
+async fn a_put_and_a_get_take_the_longest_timeout() {
+    let store = store(&StoreConfig::default());
+    let object = store.put(pattern(1, MIB)).timeout(Duration::MAX).await.unwrap();
+    assert_eq!(object.get().timeout(Duration::MAX).await.unwrap(), pattern(1, MIB));
+}
+
+#[tokio::test]
 async fn an_object_that_was_being_written_makes_room_for_one_that_waits() {
     let dir = Dir::new("written");
     let store = store(&StoreConfig::default().memory(4 * MIB as u64).spill(&dir.0, 1 << 30));
