@@ -30,7 +30,10 @@ class PipelineError(MobulaError):
 
 
 class PipelineWarning(UserWarning):
-    """A pipeline without a folder has skipped a row or a file, or has guessed how a file is written."""
+    """A pipeline without a folder has skipped a row or a file, or has guessed how a file is written.
+
+    A job that continues warns if a file that one of its stages names has changed.
+    """
 
 
 @dataclass(frozen=True)

@@ -15,9 +15,10 @@ from .._runtime.features import Serialized
 from .._runtime.options import parse_bytes
 from . import lakes
 from .combining import Combining
-from .described import PipelineError, PipelineWarning, Stage
+from .described import PipelineError, PipelineWarning, Stage, stages_in
 from .display import Preview, ProgressBar
 from .kept import KeptFolder
+from .named_files import changes_since_last_run
 from .running import Options, Path, Run
 from .stages import listed, whole
 
@@ -284,7 +285,11 @@ class Pipeline(Combining):
         }
         if earlier["overwrite"] and (options.get("address") or options.get("listen")):
             raise ValueError("scripts that share a job would `overwrite` each other; remove the folder first")
-        run = self._run({"folder": os.path.expanduser(folder), "layout": layout, **earlier}, options)
+        place = os.path.expanduser(folder)
+        run = self._run({"folder": place, "layout": layout, **earlier}, options)
+        if not (earlier["overwrite"] or earlier["mix_versions"]):
+            for change in changes_since_last_run(place, stages_in([self.source, self.stages])):
+                warnings.warn(change, PipelineWarning, stacklevel=_depth_outside())
         answer = _answer_with_bar(run) if ProgressBar.is_possible() else run.answer()
         return Report(text=answer["text"], **answer["report"])
 

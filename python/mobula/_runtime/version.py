@@ -12,6 +12,7 @@ import os
 import sys
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, ValuesView
 from hashlib import blake2b
+from pathlib import PurePath
 from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any
 
@@ -26,13 +27,14 @@ def version_of(code: Any) -> str:
 
     Installed packages count only by name, and files that the code opens not at all.
     """
-    # This needs several frames for each level that a pickle can have.
-    limit = sys.getrecursionlimit()
-    sys.setrecursionlimit(6 * limit)
-    try:
-        return Digests().of(code).hex()[:12]
-    finally:
-        sys.setrecursionlimit(limit)
+    return Digests().of_deep(code).hex()[:12]
+
+
+def texts_in(code: Any) -> set[str]:
+    """Returns the texts and paths among all that `version_of` covers."""
+    texts = Texts()
+    texts.of_deep(code)
+    return texts.found
 
 
 class Digests:
@@ -40,6 +42,15 @@ class Digests:
         self.modules = sources.snapshot()
         # The values are kept, so that no id is used twice.
         self.known: dict[int, tuple[Any, bytes]] = {}
+
+    def of_deep(self, value: Any) -> bytes:
+        # This needs several frames for each level that a pickle can have.
+        limit = sys.getrecursionlimit()
+        sys.setrecursionlimit(6 * limit)
+        try:
+            return self.of(value)
+        finally:
+            sys.setrecursionlimit(limit)
 
     def of(self, value: Any) -> bytes:
         if type(value) in PLAIN:
@@ -78,6 +89,26 @@ class Digests:
                 package = getattr(sys.modules.get(current), "__package__", None)
                 pending.extend(sources.imports_in(ast.parse(self.modules[current].text), package))
         return [name.encode(), *(self.modules[it].text for it in sorted(used))]
+
+
+class Texts(Digests):
+    """Collects the texts that it passes."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.found: set[str] = set()
+
+    def of(self, value: Any) -> bytes:
+        # The items of a plain list do not come here by themselves.
+        items = value if type(value) in (list, tuple) else [value]
+        self.found.update(str(item) for item in items if isinstance(item, (str, PurePath)))
+        return super().of(value)
+
+    def module_parts(self, name: str) -> list[bytes]:
+        parts = super().module_parts(name)
+        for source in parts[1:]:
+            self.of([node.value for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Constant)])
+        return parts
 
 
 def digest(parts: Iterable[bytes]) -> bytes:

@@ -128,6 +128,43 @@ class Pipelines(TestCase):
         self.assertEqual(run("overwrite=True", factor="3"), "5")
         self.assertEqual(pq.read_table(self.out)["id"].to_pylist(), list(range(0, 900, 3)))
 
+    def test_a_job_that_continues_warns_about_a_replaced_file_that_a_stage_names(self):
+        (self.folder / "models").mkdir()
+        (self.folder / "models/weights").write_text("old")
+        (self.folder / "newer").write_text("new")
+        (self.folder / "steps.py").write_text("MODEL = 'models/weights'\ndef step(rows): return rows")
+        source = """
+            import os, pathlib, warnings, mobula, steps
+            PATH = pathlib.Path("models", "weights")
+            class Model:
+                def __init__(self, folder): pass
+                def __call__(self, rows): return rows
+            def logged(rows):
+                print("a batch", file=open("log", "a"))
+                return rows
+            rows = mobula.read_parquet("in.parquet")
+            jobs = {
+                "constant": rows.map(lambda it: os.stat("models/weights") and it),
+                "variable": rows.map(lambda it: PATH.stat() and it),
+                "argument": rows.ask(Model, args=["models"]),
+                "module": rows.map(steps.step),
+                "stated": rows.map(steps.step, version="1"),
+                "log": rows.map(logged),
+            }
+            def warned(name, **options):
+                with warnings.catch_warnings(record=True) as caught:
+                    warnings.simplefilter("always", mobula.PipelineWarning)
+                    jobs[name].write_parquet(f"out-{name}", **options)
+                return any(str(it.message).startswith("models/weights has changed") for it in caught)
+            warnings.simplefilter("error", mobula.PipelineWarning)
+            for name in [*jobs, "constant", "log"]:
+                jobs[name].write_parquet(f"out-{name}")
+            os.replace("newer", "models/weights")
+            print(*filter(warned, jobs), warned("constant", overwrite=True), warned("constant"))
+        """
+        done = self.run_program(source)
+        self.assertEqual(done.stdout, "constant variable argument module False False\n", done.stderr)
+
     def test_an_edit_in_a_module_that_a_stage_imports_is_noticed(self):
         (self.folder / "steps.py").write_text("from limits import COUNT\ndef step(rows): return rows[:COUNT]")
         source = "import mobula, steps; mobula.read_parquet('in.*').map(steps.step).write_parquet('out')"
