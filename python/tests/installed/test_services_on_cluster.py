@@ -86,7 +86,7 @@ class OnCluster(TestCase):
 
         # The node that has started it is killed, and another one is replaced as in a deploy.
         founder = re.search(r'(node-\d) .*service="words"', self.cluster.log.read_text())[1]
-        other = min({"node-1", "node-2"} - {founder})
+        other, survivor = sorted({"node-1", "node-2", "node-3"} - {founder})
         successors = [self.add_node(), self.add_node()]
         for node, ending in [(founder, signal.SIGKILL), (other, signal.SIGTERM)]:
             staying = {pid for parent, pid in processes(words, 3) if parent != self.cluster.pid(node)}
@@ -112,7 +112,7 @@ class OnCluster(TestCase):
             [it["name"] for it in json.loads(self.services("list", "--json"))], ["Front", "words"]
         )
         self.python("mobula.serving.find('Front').stop()")
-        address = (self.cluster.folder / ".mobula/nodes/node-3/address").read_text().split()[0]
+        address = (self.cluster.folder / ".mobula/nodes" / survivor / "address").read_text().split()[0]
         self.assertIn("words", self.services("--address", address))
         self.assertEqual(self.services("stop", "words"), "stopped words\n")
         eventually(lambda: is_closed(words))
