@@ -123,13 +123,13 @@ def _layers_of(graph: Any) -> dict[str, Layer]:
 
 
 def _refuse_stores_in_memory(layers: dict[str, Layer]) -> None:
-    """Each task of `dask.array.store` would fill its own copy of such a target, and the driver's would stay empty."""
+    """Each task of `dask.array.store` would fill its own copy of such a target, and not the driver's."""
     for name, layer in layers.items():
         if str(name).startswith("store-map-"):
             from numpy import ndarray
 
             if any(isinstance(argument, ndarray) for argument, _ in getattr(layer, "indices", ())):
-                remedy = "assign the result of `compute()`, or store to files that all nodes share, such as Zarr"
+                remedy = "assign the result of `compute()`, or store to shared files, such as Zarr"
                 raise MobulaError(f"`dask.array.store` cannot fill a numpy array of the driver: {remedy}")
 
 
