@@ -22,7 +22,7 @@ use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{ExponentialBackoff, Fault, SpawnBoxed};
 use mobula_command::declared::{Terms, declared_by, service_label, version_label_of, version_of};
 use mobula_node::roles::Roles;
-use mobula_node::{Entrance, Node, NodeBuilder, TreeLine, WeakNode, extension};
+use mobula_node::{Entrance, Node, NodeBuilder, WeakNode, extension};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -34,9 +34,8 @@ use super::code::Code;
 use super::deployment::{Deployment, Plan};
 use super::driver::deliver;
 use super::keeper::message::{NodeDeclaration, Order};
-use super::keeper::{KeptService, ServiceKeeper};
+use super::keeper::{KeptService, ServiceKeeper, nodes};
 use crate::control::home::is_leaving;
-use crate::control::tree::service_of;
 use crate::control::version::StoredSpec;
 use crate::limits::SCALING_INTERVAL;
 use crate::serving::Serving;
@@ -197,9 +196,7 @@ impl DeclaredService {
     async fn leave_first_start_to_others(&self) -> Infallible {
         while !self.terms.fits_here && !self.is_ready() {
             if let Some(node) = self.node.upgrade() {
-                // A node has the name while it is still claiming it, but the tree only once it controls the service.
-                let is_own = |tree: &TreeLine| service_of(&tree.name) == Some(&self.plan.name);
-                let is_starting = node.tree_lines().await.iter().any(is_own);
+                let is_starting = nodes::has_controller_here(&node, &self.plan.name).await;
                 self.is_ready.fetch_or(is_starting, Ordering::Relaxed);
             }
             sleep(SCALING_INTERVAL).await;

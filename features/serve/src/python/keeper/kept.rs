@@ -204,6 +204,12 @@ impl KeptService {
         self.deployment.get().is_none() && self.is_launched_here.load(Ordering::Relaxed)
     }
 
+    /// A node that launches a declared service may only be joining it, and its versions must then replace no others.
+    pub(super) async fn starts_first_replicas(&self) -> bool {
+        let Some(node) = self.node.upgrade().filter(|_| self.is_launching()) else { return false };
+        nodes::has_controller_here(&node, &self.plan.name).await
+    }
+
     pub(super) async fn is_orphan(&self) -> bool {
         let node = self.node.upgrade().filter(|_| self.is_only_code());
         let Some(node) = node else { return false };

@@ -154,7 +154,7 @@ impl ServiceKeeper {
             } else {
                 Duration::ZERO
             };
-            if kept.is_in_control() || kept.is_launching() {
+            if kept.is_in_control() || kept.starts_first_replicas().await {
                 kept.inform_others().await;
             }
         }

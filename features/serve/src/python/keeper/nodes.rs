@@ -11,6 +11,7 @@ use super::ServiceKeeper;
 use super::message::KeeperMsg;
 use crate::control::replica::node_of;
 use crate::control::reports::{ReportMsg, qualified};
+use crate::control::tree::service_of;
 use crate::python::code::REPLICA;
 
 /// Returns the nodes that run Python and stay when a script ends.
@@ -22,6 +23,12 @@ pub(in crate::python) fn lasting(node: &Node) -> Vec<NodeId> {
 pub(in crate::python) async fn controller_of(node: &Node, service: &str) -> Option<NodeId> {
     let controller = node.lookup::<ReportMsg>(&qualified(service)).await.ok()?;
     node_of(&node.downgrade(), &controller)
+}
+
+/// Whether this node runs the controller of a service, even if that has no replica yet. The name would not show this,
+/// since a node also has it for a moment before it gives way to another.
+pub(in crate::python) async fn has_controller_here(node: &Node, service: &str) -> bool {
+    node.tree_lines().await.iter().any(|tree| service_of(&tree.name) == Some(service))
 }
 
 /// Returns the names of the services that run on the cluster.
