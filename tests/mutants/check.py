@@ -2,9 +2,11 @@
 """Plants bugs in a copy of the workspace, one at a time, and checks whether the tests find them.
 
     python3 tests/mutants/check.py supervision|simulation|nodes [name ...]
+    python3 tests/mutants/check.py --fit
 
 Prints one line per bug, and exits with 1 if the tests miss one. It is an error (2) if a bug no
-longer fits the code, or if the tests fail before a bug is planted. `CARGO` names another cargo."""
+longer fits the code, or if the tests fail before a bug is planted. `--fit` builds nothing, and only
+checks that all bugs fit. `CARGO` names another cargo."""
 
 from __future__ import annotations
 
@@ -17,6 +19,7 @@ import signal
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
 from pathlib import Path
 from types import ModuleType
 
@@ -85,10 +88,7 @@ def check(copy: Path, suite: ModuleType, names: set[str]) -> int:
         if names and name not in names:
             continue
         file = copy / path
-        text = file.read_text() if file.exists() else ""
-        if text.count(original) != 1:
-            print(f"{name}: no longer fits {path}; update {suite.__name__}.py")
-            return 2
+        text = file.read_text()
         file.write_text(text.replace(original, planted))
         found_by = first_failure(copy, suite)
         file.write_text(text)
@@ -97,7 +97,21 @@ def check(copy: Path, suite: ModuleType, names: set[str]) -> int:
     return 1 if missed else 0
 
 
+def misfits() -> Iterator[str]:
+    """Describes each bug whose place is not in the code exactly once."""
+    for suite in SUITES:
+        for name, path, original, _ in importlib.import_module(suite).MUTANTS:
+            file = ROOT / path
+            if not file.exists() or file.read_text().count(original) != 1:
+                yield f"{name}: no longer fits {path}; update tests/mutants/{suite}.py"
+
+
 def main() -> int:
+    if outdated := list(misfits()):
+        print(*outdated, sep="\n")
+        return 2
+    if sys.argv[1:] == ["--fit"]:
+        return 0
     if len(sys.argv) < 2 or sys.argv[1] not in SUITES:
         print(__doc__)
         return 2

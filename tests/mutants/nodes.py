@@ -53,8 +53,8 @@ MUTANTS: list[tuple[str, str, str, str]] = [
     (
         "overtaken_claim_of_shards_counts",
         "features/keyed/src/takeover.rs",
-        "replica.promised != promised ||",
-        "(replica.promised != promised && false) ||",
+        "replica.promised != *promised ||",
+        "(replica.promised != *promised && false) ||",
     ),
     (
         "receiver_of_topics_counts_as_ended",
