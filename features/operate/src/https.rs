@@ -91,6 +91,7 @@ fn connector(roots: Vec<CertificateDer<'static>>) -> Result<TlsConnector> {
     if store.is_empty() {
         return Err(OperateError::new("there is no certificate of an authority to trust"));
     }
+    #[allow(deprecated, reason = "aws-lc would be one more library to build")]
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .context("cannot set up TLS")?;

@@ -50,7 +50,8 @@ impl Put {
         self.copies(copies)
     }
 
-    /// Limits the time to wait for memory and for copies (default [`OBJECT_TIMEOUT_DEFAULT`]).
+    /// Limits the time to wait for memory and for copies (default [`OBJECT_TIMEOUT_DEFAULT`], at most
+    /// [`DEADLINE_MAX`]).
     #[doc(alias = "within")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;

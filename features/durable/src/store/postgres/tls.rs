@@ -92,6 +92,7 @@ impl Tls {
 
     /// Reads the files, unless no connection uses TLS.
     pub(super) fn connector(&self, is_used: bool) -> Result<MakeRustlsConnect> {
+        #[allow(deprecated, reason = "aws-lc would be one more library to build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let (mut roots, mut named) = (RootCertStore::empty(), Vec::new());
         match self.roots.as_deref().filter(|file| *file != Path::new(SYSTEM)) {
