@@ -2,8 +2,8 @@
 """Replaces the nodes of `mobula node` one at a time, from the previous release to the checkout and back.
 
 Meanwhile a declared service answers and follows its declaration, a detached actor keeps its large state,
-and the `mobula submit` of either release runs jobs. Run it with the Python of `target/venv`. All nodes
-listen on loopback.
+and scripts and the `mobula submit` of either release run tasks and jobs on each node. Run it with the Python
+of `target/venv`. All nodes listen on loopback.
 """
 
 from __future__ import annotations
@@ -51,6 +51,22 @@ class Till:
 
 till = Till.remote() if sys.argv[2] == "1" else mobula.lookup("till")
 print(mobula.get(till.add.remote(), timeout=60))
+"""
+# The items are too large to travel in a message, so they stay on the node of their generator.
+GENERATE = """
+import sys, mobula.ray as ray
+from mobula.ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+ray.init(sys.argv[1], key="client.key", certificate="client.cert")
+
+@ray.remote(max_retries=1)
+def blocks():
+    for number in range(3):
+        yield bytes([number]) * (1 << 17)
+
+for node in ray.nodes():
+    if node["Alive"] and node["Resources"].get("CPU"):
+        there = blocks.options(scheduling_strategy=NodeAffinitySchedulingStrategy(node["NodeID"], soft=False))
+        print([sum(ray.get(item, timeout=60)) >> 17 for item in there.remote()])
 """
 
 
@@ -130,6 +146,8 @@ class Cluster:
             words = ["-c", COUNT, self.nodes[-1].address, str(self.count)]
             count = self.run(release, *words, program=Path(sys.executable))
             expect(f"the count in {release.name}", count, str(self.count))
+            items = self.run(release, "-c", GENERATE, self.nodes[-1].address, program=Path(sys.executable))
+            expect(f"the items in {release.name}", items.splitlines(), ["[0, 1, 2]"] * len(self.nodes))
             for node in self.nodes:
                 flags = ["--key=client.key", "--certificate=client.cert", f"--address={node.address}"]
                 output = self.run(release, "submit", *flags, f"--label=node={node.name}", "echo", "done")
@@ -156,7 +174,7 @@ def main() -> None:
             cluster.await_deploy(deploy)
             cluster.check([old, new])
             print(
-                f"ok: all nodes replaced by {release.name}; the service, the actor and jobs continue",
+                f"ok: all nodes replaced by {release.name}; the service, the actor, tasks and jobs continue",
                 flush=True,
             )
 

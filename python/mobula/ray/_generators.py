@@ -22,7 +22,7 @@ from ._actor_table import OWN_PREFIX
 from ._items import Item, node_of
 from ._lineage import Lineage
 
-# The drivers of earlier releases look for it here.
+# Pickles of all releases look for it here.
 from ._mailbox import Mailbox as Mailbox
 from ._mailbox import own_mailbox
 from ._outlet import Outlet
