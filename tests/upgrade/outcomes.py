@@ -10,8 +10,9 @@ import os
 import re
 import subprocess
 import sys
+import tempfile
 import unittest
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 
@@ -41,6 +42,14 @@ class Recorder(unittest.TestResult):
         self.passed.append(name_of(test))
 
 
+class Folder(tempfile.TemporaryDirectory):
+    """Some tests remove their folder while a task that they have cancelled still writes to it."""
+
+    def cleanup(self) -> None:
+        with suppress(OSError):
+            super().cleanup()
+
+
 def name_of(test: unittest.TestCase) -> str:
     """A subtest has the name of its test, and a failed import or set-up that of its module or class."""
     name = getattr(test, "test_case", test).id()
@@ -59,6 +68,7 @@ def start_broker(program: Path, stack: ExitStack) -> None:
 def main(file: Path, report: Path, broker: Path) -> None:
     # As with `python -m unittest`, the modules beside this file are not to be found.
     del sys.path[0]
+    tempfile.TemporaryDirectory = Folder
     result, failed = Recorder(), {}
     with ExitStack() as stack:
         start_broker(broker, stack)

@@ -106,6 +106,7 @@ class Tasks(WithNode):
 
     def test_a_long_wait_is_explained(self):
         ref = hang.remote(self.folder)
+        self.addCleanup(eventually, (self.folder / "ended").exists)
         self.addCleanup(ref.cancel)
         eventually((self.folder / "started").exists)
 
