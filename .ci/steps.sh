@@ -259,8 +259,9 @@ python_training() {
         return
     fi
     /usr/bin/python3 -m venv --clear --system-site-packages "$target/venv-torch"
-    # The example runs no query, so it does without DataFusion.
-    "$target/venv-torch/bin/pip" install --quiet --disable-pip-version-check --no-deps cloudpickle "$target"/test-wheel/*.whl
+    # The example runs no query, so it does without DataFusion. The newest pyarrow refuses Debian's numpy 1.
+    "$target/venv-torch/bin/pip" install --quiet --disable-pip-version-check --no-deps cloudpickle 'pyarrow==21.*' \
+        "$target"/test-wheel/*.whl
     "$target/venv-torch/bin/python" examples/training/fine_tune.py
     "$target/venv-torch/bin/python" tests/python/run_module.py python/tests/installed/test_tensors.py
     "$target/venv-torch/bin/python" tests/python/run_module.py python/tests/installed/test_training_torch.py
@@ -269,7 +270,7 @@ python_training() {
 # All tests that need PyTorch, with its current version and those of its libraries. They download no model.
 pytorch_libraries() {
     has_micromamba pytorch_libraries PyTorch || return 0
-    environment_with_pytorch lightning accelerate lightning pandas transformers
+    environment_with_pytorch lightning accelerate lightning pandas pyarrow transformers
     local module
     for module in test_values installed/test_{tensors,training_torch,post_training}; do
         HF_HUB_DISABLE_TELEMETRY=1 HF_HUB_OFFLINE=1 \
