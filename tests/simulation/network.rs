@@ -129,6 +129,25 @@ fn a_silence_that_would_cut_nothing_off_is_refused() {
 }
 
 #[test]
+fn a_node_can_be_silenced_while_it_joins() {
+    simulate(async |cluster| {
+        let program = Program::new(|node| node);
+        cluster.add(&program).await;
+        let stall = async {
+            while cluster.nodes().len() < 2 {
+                sleep(Duration::from_millis(1)).await;
+            }
+            let joining = cluster.nodes().remove(1);
+            let _silence = cluster.silence(std::slice::from_ref(&joining));
+            sleep(SECOND).await;
+            assert_eq!(joining.members().len(), 1);
+        };
+        let (joined, ()) = tokio::join!(cluster.add(&program), stall);
+        assert_eq!(joined.members().len(), 2);
+    });
+}
+
+#[test]
 fn a_muted_node_handles_a_call_whose_answer_does_not_arrive() {
     simulate(async |cluster| {
         let (host, notebook) = remote_notebook(cluster).await;

@@ -68,7 +68,7 @@ impl SimulatedCluster {
     /// no connection, so the nodes notice it only by their heartbeats.
     ///
     /// # Panics
-    /// Panics unless `side` knows a node outside it, since nothing would be cut off.
+    /// Panics if `side` is empty or leaves no node outside it, since nothing would be cut off.
     pub fn silence(&self, side: &[Node]) -> Outage {
         self.cut_off(side, Effect::Silence)
     }
@@ -123,8 +123,11 @@ impl SimulatedCluster {
 
     fn cut_off(&self, side: &[Node], effect: Effect) -> Outage {
         let keys = Vec::from_iter(keys_of(side));
+        // A node that is still joining has no other member yet.
+        let (members, nodes) = (side.iter().flat_map(Node::members), self.nodes());
+        let mut all = members.map(|member| member.node.key).chain(keys_of(&nodes));
         assert!(
-            side.iter().flat_map(Node::members).any(|member| !keys.contains(&member.node.key)),
+            !side.is_empty() && all.any(|key| !keys.contains(&key)),
             "the nodes of a side still reach each other, so leave a node outside it"
         );
         self.cause(keys, effect)
