@@ -62,10 +62,4 @@ MUTANTS: list[tuple[str, str, str, str]] = [
         "control.id() != actor",
         "(control.id() != actor && false)",
     ),
-    (
-        "split_vote_is_repeated",
-        "cluster/decisions/src/council/election.rs",
-        "saturating_add(is_split.into())",
-        "saturating_add((is_split && false).into())",
-    ),
 ]

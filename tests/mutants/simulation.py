@@ -63,6 +63,8 @@ MUTANTS: list[tuple[str, str, str, str]] = [
     ("two_votes_in_a_term", COUNCIL + "election.rs",
      "let free = term > self.promised.0 || (term, from) == self.promised;",
      "let free = term >= self.promised.0;"),
+    ("split_vote_is_repeated", COUNCIL + "election.rs",
+     "saturating_add(is_split.into())", "saturating_add((is_split && false).into())"),
     ("half_a_council_elects", COUNCIL + "mod.rs",
      "count() > council.len() / 2", "count() >= council.len() / 2"),
     ("newer_charter_not_sent", COUNCIL + "election.rs",
