@@ -134,6 +134,7 @@ fn a_node_can_be_silenced_while_it_joins() {
         let program = Program::new(|node| node);
         cluster.add(&program).await;
         let stall = async {
+            // A node can join within one pause of `eventually`.
             while cluster.nodes().len() < 2 {
                 sleep(Duration::from_millis(1)).await;
             }
