@@ -20,7 +20,7 @@ use super::{frame::Violation, limits::ADDRESS_BYTES_MAX};
 pub(super) const VERSIONS: RangeInclusive<u16> = 3..=3;
 
 /// The number of this release, which is the minor version of the package.
-pub(super) const RELEASE: u8 = 5;
+pub(super) const RELEASE: u8 = 6;
 /// The release stands in the highest byte of the features.
 pub(super) const RELEASE_SHIFT: u32 = 56;
 
