@@ -12,10 +12,10 @@ from functools import lru_cache
 from typing import Any
 from weakref import WeakSet
 
-import cloudpickle
-
 # The classes that this process has received by value, oldest first. cloudpickle has no public way to them.
 from cloudpickle.cloudpickle import _DYNAMIC_CLASS_TRACKER_BY_CLASS as RECEIVED
+
+from .._runtime import by_value
 
 #: The classes that came from a state, and not from a caller.
 foreign: WeakSet[type] = WeakSet()
@@ -31,7 +31,7 @@ def reduce(value: Any) -> Any:
 
 @lru_cache(256)
 def _by_value(cls: type) -> bytes:
-    return bytes(cloudpickle.dumps(cls))
+    return by_value.dumps(cls)
 
 
 def _named(name: str, pickled: bytes) -> type:

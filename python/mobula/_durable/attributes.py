@@ -14,6 +14,7 @@ from functools import cached_property, lru_cache
 from types import MemberDescriptorType, SimpleNamespace
 from typing import Any, get_type_hints
 
+from .._runtime.annotations import annotations_of
 from .classes import SCALARS, fields_of, is_model, keys_of
 from .names import COLLECTIONS
 
@@ -95,7 +96,7 @@ def _slots_of(kind: type) -> list[str]:
 @lru_cache(maxsize=1024)
 def _type_of(kind: type, name: str) -> Any:
     for base in kind.__mro__:
-        if name in (annotations := getattr(base, "__annotations__", {})):
+        if name in (annotations := annotations_of(base)):
             # The other annotations may name what is only imported for type checkers.
             holder: Any = SimpleNamespace(__annotations__={name: annotations[name]})
             stated = get_type_hints(holder, vars(sys.modules.get(base.__module__, sys)))[name]

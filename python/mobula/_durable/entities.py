@@ -11,6 +11,7 @@ from copy import deepcopy
 from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, Generic, cast, overload
 
+from .._runtime.annotations import signature_of
 from .._runtime.hints import P, T
 from . import apps, values
 from .classes import is_model
@@ -218,7 +219,7 @@ def invocation(
 
 def _signature(function: Callable[..., Any]) -> inspect.Signature:
     """Without `self`."""
-    return inspect.signature(partial(function, None))
+    return signature_of(partial(function, None))
 
 
 def _with_fields(cls: type[T]) -> type[T]:

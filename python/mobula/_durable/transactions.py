@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Callable
 
+from .._runtime.annotations import signature_of
 from .._runtime.errors import SerializationError
 from .._runtime.hints import P, T
 from . import apps, values
@@ -121,7 +121,7 @@ def verify(kind: str, state: bytes | None, calls: list[tuple[str, bytes]]) -> st
     for method, arguments in calls:
         try:
             function, named = _call_of(entity, method, arguments)
-            inspect.signature(function).bind(None, **named)
+            signature_of(function).bind(None, **named)
         except Exception as error:
             return f"a stored message or timer calls `{method}`, but {error}"
     return None

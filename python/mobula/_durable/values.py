@@ -28,6 +28,7 @@ from typing import Any, Callable, NamedTuple, get_type_hints
 
 from .._process import forms, pack
 from .._process.values import Unsendable
+from .._runtime.annotations import annotations_of
 from .._runtime.errors import SerializationError
 from .classes import SCALARS, is_model, name_of
 from .classes import fields_of as _fields
@@ -217,7 +218,7 @@ def annotation_of(function: Callable[..., Any], name: str) -> Any:
         return function
     if not inspect.isroutine(function):
         function = type(function).__call__
-    annotation = getattr(function, "__annotations__", {}).get(name, Any)
+    annotation = annotations_of(function).get(name, Any)
     if annotation is Any or type(annotation) is type:
         return annotation
     # The other annotations may name what is only imported for type checkers.

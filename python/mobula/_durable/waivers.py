@@ -7,7 +7,6 @@ to pass all the others. Its stored details name the waived checks, so that its n
 
 from __future__ import annotations
 
-import inspect
 import weakref
 from collections.abc import Collection
 from contextlib import suppress
@@ -15,6 +14,7 @@ from contextvars import ContextVar
 from functools import lru_cache, partial
 from typing import Any, Callable
 
+from .._runtime.annotations import signature_of
 from .classes import keys_of
 
 #: The entries of pydantic's core schemas that are constraints.
@@ -59,7 +59,7 @@ class Waiver:
     def dataclass(self, kind: Any, arguments: dict[str, Any]) -> Any:
         """Returns what the constructor leaves behind when it raises, or None if that lacks a field."""
         try:
-            inspect.signature(kind).bind(**arguments)
+            signature_of(kind).bind(**arguments)
         except TypeError:
             return None
         made = object.__new__(kind)

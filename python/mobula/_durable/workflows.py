@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 from functools import cached_property
 from typing import Any, Callable, Generic, Literal, TypeVar, Union
 
+from .._runtime.annotations import signature_of
 from .._runtime.features import Serialized
 from . import apps, values
 from .errors import WorkflowIdTaken
@@ -237,7 +238,7 @@ class Workflow(Generic[Input, Output]):
 def _input_parameter(function: Callable[..., Any]) -> inspect.Parameter | None:
     if not inspect.iscoroutinefunction(function):
         raise TypeError(f"a workflow is an `async def`, unlike {getattr(function, '__name__', function)!r}")
-    parameters = list(inspect.signature(function).parameters.values())
+    parameters = list(signature_of(function).parameters.values())
     positional = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
     if len(parameters) not in (1, 2) or any(it.kind not in positional for it in parameters):
         remedy = "put several values into a dataclass"

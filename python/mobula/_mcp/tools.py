@@ -17,6 +17,7 @@ from .._actors.handles import ActorHandle, is_generator
 from .._durable.entities import Entity
 from .._durable.values import annotation_of
 from .._durable.workflows import Workflow
+from .._runtime.annotations import annotations_of, signature_of
 
 NAME = re.compile(r"[A-Za-z0-9_-]{1,64}")
 REQUIRED = inspect.Parameter.empty
@@ -170,10 +171,10 @@ def _member(cls: type, name: str) -> Any:
 
 
 def _parameters(method: Callable[..., Any]) -> list[inspect.Parameter]:
-    return list(inspect.signature(method).parameters.values())[1:]
+    return list(signature_of(method).parameters.values())[1:]
 
 
 def _is_typed(member: Any) -> bool:
-    if not inspect.isfunction(member) or is_generator(member) or "return" not in member.__annotations__:
+    if not inspect.isfunction(member) or is_generator(member) or "return" not in annotations_of(member):
         return False
     return all(it.kind in NAMED and it.annotation is not it.empty for it in _parameters(member))

@@ -17,8 +17,7 @@ from types import CodeType, FunctionType, MethodType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 from weakref import WeakValueDictionary
 
-import cloudpickle
-
+from . import by_value
 from .errors import MobulaError, SerializationError
 from .frames import INLINE_BYTES_MAX, Buffer
 from .session import Handle, Value
@@ -145,7 +144,7 @@ def handle_at(index: int) -> Handle:
     return _handles.get()[index]
 
 
-class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+class _Pickler(by_value.Pickler):  # type: ignore[misc]
     #: Created for the first tensor, because its module imports PyTorch.
     tensors: Tensors | None = None
     reduce: Callable[[Any], Any] | None = None

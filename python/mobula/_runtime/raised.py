@@ -11,8 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-import cloudpickle
-
+from . import by_value
 from .errors import RemoteTraceback, TaskError
 from .frames import Buffer
 
@@ -65,7 +64,7 @@ def _pickle(error: BaseException, summary: str) -> bytes:
         return b""
     for form in _forms(error, summary):
         with suppress(Exception):
-            pickled: bytes = cloudpickle.dumps(form, 4)
+            pickled = by_value.dumps(form, 4)
             # A constructor that formats its arguments would do so a second time.
             is_faithful = str(_rebuild(pickle.loads(pickled))) == str(error) or form is not error
             if is_faithful and len(pickled) <= PICKLE_BYTES_MAX:
@@ -87,7 +86,7 @@ def _forms(error: Exception, summary: str) -> Iterator[Any]:
 def _sendable(name: str, value: Any, bytes_max: int) -> Any:
     """Returns an attribute, or a text that says why it is missing."""
     try:
-        pickled = cloudpickle.dumps(value, 4)
+        pickled = by_value.dumps(value, 4)
         if len(pickled) > bytes_max:
             return f"<`{name}` was left out of the exception: {len(pickled)} bytes are too many>"
         pickle.loads(pickled)

@@ -8,6 +8,8 @@ from contextlib import suppress
 from types import FunctionType, MethodType
 from typing import Any
 
+from .annotations import signature_of
+
 # The name and the kind of each parameter, and whether it has a default. Handles of actors carry these.
 Parameters = tuple[tuple[str, int, bool], ...]
 
@@ -58,7 +60,7 @@ def parameters_of(function: Any) -> Parameters | None:
     """Returns None unless it is written in Python. A decorator may add arguments, so its own ones count."""
     if isinstance(function, (FunctionType, MethodType)):
         with suppress(TypeError, ValueError):
-            found = inspect.signature(function, follow_wrapped=False).parameters.values()
+            found = signature_of(function, follow_wrapped=False).parameters.values()
             return tuple((it.name, int(it.kind), it.default is not it.empty) for it in found)
     return None
 

@@ -17,6 +17,7 @@ from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any
 
 from . import sources
+from .annotations import holds_globals
 from .reach import read_globals
 
 PLAIN = frozenset({type(None), bool, int, float, complex, str})
@@ -154,6 +155,8 @@ def contents(value: Any) -> Iterable[Any]:
         return [value.__name__, value.__bases__, own]
     if isinstance(value, (staticmethod, classmethod)):
         return [value.__func__]
+    if holds_globals(value):
+        return [value.__forward_arg__]
     if isinstance(value, property):
         return [value.fget, value.fset]
     if "torch" in sys.modules and isinstance(value, sys.modules["torch"].Tensor):

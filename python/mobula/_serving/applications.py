@@ -10,6 +10,7 @@ from math import inf
 from typing import Any, Callable
 
 from .._runtime import pickling
+from .._runtime.annotations import signature_of
 from .._runtime.errors import SerializationError
 
 LOCKS = {type(threading.Lock()): threading.Lock, type(threading.RLock()): threading.RLock}
@@ -39,7 +40,7 @@ class Sent:
 
 def is_application(target: Callable[..., object]) -> bool:
     function = target if inspect.isroutine(target) else type(target).__call__
-    return inspect.iscoroutinefunction(function) and len(inspect.signature(target).parameters) == 3
+    return inspect.iscoroutinefunction(function) and len(signature_of(target).parameters) == 3
 
 
 def _reduce(value: Any) -> Any:

@@ -8,6 +8,8 @@ from contextlib import suppress
 from functools import wraps
 from typing import Any, Callable
 
+from .._runtime.annotations import signature_of
+
 Function = Callable[..., Awaitable[Any]]
 
 
@@ -29,7 +31,7 @@ def coalesced(max: int = 32, wait: float = 0.01) -> Callable[[Function], Functio
     def decorate(function: Function) -> Function:
         if not inspect.iscoroutinefunction(function):
             raise TypeError(f"only an `async def` without `yield` can take batches, unlike {function!r}")
-        is_method = next(iter(inspect.signature(function).parameters), None) == "self"
+        is_method = next(iter(signature_of(function).parameters), None) == "self"
         # By the id of the instance.
         lines: dict[int, _Line] = {}
 

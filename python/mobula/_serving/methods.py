@@ -8,6 +8,7 @@ import json
 import types
 from typing import Any, Callable, Union, get_args, get_origin
 
+from .._runtime.annotations import signature_of
 from .marks import HttpError as HttpError
 
 JSON_TYPES: dict[Any, str] = {
@@ -41,7 +42,7 @@ class Endpoint:
         self.is_stream = inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner)
         if self.is_stream and self.batch_max:
             raise TypeError(f"`{inner.__name__}` cannot be both batched and a generator")
-        parameters = inspect.signature(function).parameters.values()
+        parameters = signature_of(function).parameters.values()
         named = [p for p in parameters if p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD)]
         self.takes_any = not self.batch_max and any(p.kind is p.VAR_KEYWORD for p in parameters)
         self.defaults = {p.name: p.default for p in named if p.default is not p.empty}

@@ -7,6 +7,7 @@ import os
 import sys
 from functools import partial
 
+from .._runtime.annotations import annotations_of
 from .._runtime.errors import MobulaError
 from .answers import Failures
 from .files import ClassFile, load_version
@@ -33,7 +34,8 @@ class SentReplica(Replica):
             return
         kind, args, kwargs, annotations = sent
         for name, types in annotations.items():
-            inspect.unwrap(getattr(kind, name)).__annotations__.update(types)
+            function = inspect.unwrap(getattr(kind, name))
+            function.__annotations__ = {**annotations_of(function), **types}
         self._adopt(kind, partial(instance_of, kind, *args, **kwargs))
 
     def _endpoint_of(self, name: str) -> Endpoint:

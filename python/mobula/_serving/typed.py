@@ -13,6 +13,7 @@ from pydantic import BaseModel, PydanticUserError, TypeAdapter, ValidationError
 from pydantic.fields import FieldInfo
 from pydantic_core import to_jsonable_python
 
+from .._runtime.annotations import signature_of
 from .answers import to_json
 from .marks import HttpError
 from .methods import Endpoint, invalid, item_type, options, resolved
@@ -25,7 +26,7 @@ class TypedEndpoint(Endpoint):
     def __init__(self, function: Callable[..., Any]) -> None:
         super().__init__(function)
         self.inner = inspect.unwrap(function)
-        for name, parameter in inspect.signature(function).parameters.items():
+        for name, parameter in signature_of(function).parameters.items():
             if self.types.get(name) is Any and isinstance(text := parameter.annotation, str):
                 self._check_resolves(name, text)
             if isinstance(field := parameter.default, FieldInfo):
@@ -146,7 +147,7 @@ class TypedEndpoint(Endpoint):
             ) from None
 
     def _answer_type(self) -> Any:
-        kind = resolved(inspect.signature(self.function).return_annotation, self.inner)
+        kind = resolved(signature_of(self.function).return_annotation, self.inner)
         if self.is_stream:
             return get_args(kind)[0] if get_origin(kind) in STREAMS and get_args(kind) else Any
         return item_type(kind) if self.batch_max else kind

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Mapping, Sequence
 from typing import Any, Callable, NamedTuple, Union
 
 from .._runtime import parcel
+from .._runtime.annotations import annotations_of, signature_of
 from .._runtime.environment import pack_code
 from .._runtime.session import Session
 from .._runtime.signatures import Signature
@@ -85,7 +86,7 @@ class Version(NamedTuple):
 def _positional(kind: type, count: int) -> list[str]:
     """The names of the first parameters of a constructor."""
     try:
-        return list(inspect.signature(kind).parameters)[:count]
+        return list(signature_of(kind).parameters)[:count]
     except (TypeError, ValueError):
         return []
 
@@ -95,9 +96,7 @@ def _annotations(kind: type) -> dict[str, dict[str, Any]]:
     found = {}
     for name in public_methods(kind):
         function = inspect.unwrap(getattr(kind, name))
-        texts = {
-            it: text for it, text in getattr(function, "__annotations__", {}).items() if type(text) is str
-        }
+        texts = {it: text for it, text in annotations_of(function).items() if type(text) is str}
         types = {it: resolved(text, function) for it, text in texts.items()}
         # What cannot be resolved stays a text, so that `@deployment` can report it.
         if known := {it: kind for it, kind in types.items() if kind is not Any or texts[it].endswith("Any")}:

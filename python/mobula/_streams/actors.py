@@ -11,6 +11,7 @@ from typing import Any
 from .._durable.classes import hints_of, name_of, past_of
 from .._durable.readers import Mismatch
 from .._durable.steps import FOREVER_MS, milliseconds
+from .._runtime.annotations import signature_of
 from .marks import marks
 from .setting import CANCEL_WAKE, CLOSED, CLOSING, FORGET, WAKE_AT, Origin, current
 from .states import WINDOWS, codec_of
@@ -144,7 +145,7 @@ def check_function(function: object, what: str, *parameters: str) -> None:
     if not callable(function) or any(test(function) for test in tests):
         raise TypeError(f"{what} must be a function without `async` and `yield`, not {function!r}")
     try:
-        inspect.signature(function).bind(*parameters)
+        signature_of(function).bind(*parameters)
     except TypeError:
         raise TypeError(f"{what} is called with ({', '.join(parameters)})") from None
     except ValueError:

@@ -22,6 +22,7 @@ from .._durable.names import VALUE, bare, table_of, with_names, with_table
 from .._durable.readers import reader_of
 from .._durable.reading import Mismatch, Reader, Reading, Rules
 from .._durable.values import report_losses
+from .._runtime.annotations import annotations_of
 from .._serving.answers import to_json
 from .closing import Closing, Session, Tumbling
 from .setting import current
@@ -100,7 +101,7 @@ def annotations_in(kinds: Iterable[Any], found: dict[type, dict[str, Any]]) -> d
         for base in getattr(get_origin(kind) or kind, "__mro__", ()):
             # Mobula's own annotations need no help, and Python 3.9 cannot evaluate them.
             is_own = not base.__module__.startswith("mobula.") and not is_model(base)
-            if is_own and base not in found and getattr(base, "__annotations__", None):
+            if is_own and base not in found and annotations_of(base):
                 hints = hints_of(base)
                 found[base] = {name: hints[name] for name in base.__annotations__}
                 annotations_in(hints.values(), found)

@@ -14,6 +14,7 @@ from typing import Any, Callable, get_type_hints
 
 import msgspec
 
+from .._runtime.annotations import annotations_of
 from .errors import StreamError
 from .events import decode
 from .models import constructed, is_model, validated, values_of
@@ -35,13 +36,13 @@ class EventClass:
         others = [it for it in description.classes if not is_model(it)]
         self.has_models = others != description.classes
         # An annotation in quotes may refer to a name that only the script has.
-        bases = {base for it in others for base in it.__mro__ if _annotations(base)}
+        bases = {base for it in others for base in it.__mro__ if annotations_of(base)}
         self.hints = {base: get_type_hints(base, include_extras=True) for base in bases}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
         for base, hints in self.hints.items():
-            _annotations(base).update({name: hints[name] for name in _annotations(base)})
+            annotations_of(base).update({name: hints[name] for name in annotations_of(base)})
 
     def drop_caches(self) -> None:
         """msgspec keeps something in each class that it has seen, with which that cannot be pickled."""
@@ -107,10 +108,6 @@ def reader_of(part: Part) -> Callable[[bytes], Any]:
 def _read_one_of(classes: dict[frozenset[str], EventClass], line: bytes) -> Any:
     event = decode(line)
     return classes[frozenset(event)].read(event)
-
-
-def _annotations(cls: type) -> dict[str, Any]:
-    return getattr(cls, "__annotations__", {})
 
 
 def _classes_of(source: dict[str, Any]) -> list[EventClass | None]:

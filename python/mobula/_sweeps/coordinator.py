@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import inspect
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
 from .._actors.actors import actor
+from .._runtime.annotations import signature_of
 from .._runtime.driver import status
 from .._runtime.errors import MobulaError, TaskCancelledError
 from .._runtime.notes import note
@@ -208,7 +208,7 @@ def _takes_reporter(objective: Callable[..., Any]) -> bool:
     """Whether it cannot be called with the parameters alone."""
     try:
         # A decorator may supply arguments itself.
-        signature = inspect.signature(objective, follow_wrapped=False)
+        signature = signature_of(objective, follow_wrapped=False)
     except ValueError:
         # Some built-in functions have no signature.
         return False

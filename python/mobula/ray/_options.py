@@ -7,8 +7,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, Callable
 
-import cloudpickle
-
+from .._runtime import by_value
 from .._runtime.driver import current
 from .._runtime.options import CONCURRENCY_MAX, COUNT_MAX, OF_ACTORS, OF_TASKS
 from .._tasks.calls import RELOAD
@@ -112,7 +111,7 @@ def call_of(options: Mapping[str, Any], retries: int, *, is_generator: bool) -> 
 
 def pickled(context: Context, call: Call) -> bytes:
     """Bytes are the cheapest argument to send, and workers remember what they contain."""
-    return bytes(cloudpickle.dumps((context, call)))
+    return by_value.dumps((context, call))
 
 
 def results(remote: Callable[..., Any], call: Call, options: Mapping[str, Any], retries: int) -> Any:

@@ -14,9 +14,7 @@ from multiprocessing.process import BaseProcess
 from operator import itemgetter
 from typing import Any, Callable, ClassVar
 
-import cloudpickle
-
-from .._runtime import sources
+from .._runtime import by_value, sources
 
 
 def send_code_by_value() -> None:
@@ -24,11 +22,11 @@ def send_code_by_value() -> None:
     reduction.ForkingPickler.dumps = staticmethod(_dumps)  # type: ignore[assignment, method-assign]
 
 
-class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+class _Pickler(by_value.Pickler):  # type: ignore[misc]
     # Pipes and PyTorch's shared tensors have their reducers there.
     dispatch_table: ClassVar[Any] = ChainMap(
         reduction.ForkingPickler._extra_reducers,  # type: ignore[attr-defined]
-        cloudpickle.Pickler.dispatch_table,
+        by_value.Pickler.dispatch_table,
     )
 
 

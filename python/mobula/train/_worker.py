@@ -5,7 +5,6 @@ from __future__ import annotations
 import atexit
 import faulthandler
 import gc
-import inspect
 import io
 import operator
 import os
@@ -19,6 +18,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple, NoReturn
 
 from .._runtime import pickling, raised, sources
+from .._runtime.annotations import signature_of
 from .._runtime.debugger import breakpoint_in_worker
 from .._runtime.environment import Setup
 from .._runtime.notes import note
@@ -172,7 +172,7 @@ def _call_function(session: Guest, start: Start) -> Any:
         start.setup.check_packages()
     worker = Worker(session, session.borrow(start.checkpoint), device, further_devices)
     try:
-        return function(worker, *args) if inspect.signature(function).parameters else function()
+        return function(worker, *args) if signature_of(function).parameters else function()
     except SystemExit as exit:
         if exit.code:
             raise

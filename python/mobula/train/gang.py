@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import os
 import sys
 import time
@@ -13,6 +12,7 @@ from typing import Any, Callable
 from .._actors.actors import ActorHandle, actor, kill
 from .._keywords import check_options
 from .._places import Path
+from .._runtime.annotations import signature_of
 from .._runtime.driver import status
 from .._runtime.errors import MobulaError, UnschedulableError
 from .._runtime.notes import note
@@ -226,7 +226,7 @@ def _check_arguments(function: Callable[..., Any], args: Sequence[Any]) -> None:
         raise TypeError(f"`args` must be a list or a tuple, not {type(args).__name__}")
     # Some built-in functions have no signature.
     with suppress(ValueError):
-        signature = inspect.signature(function)
+        signature = signature_of(function)
         try:
             if args or signature.parameters:
                 signature.bind(None, *args)

@@ -7,6 +7,7 @@ import json
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any, Callable
 
+from ..._runtime.annotations import signature_of
 from ..._serving.answers import to_json
 
 try:
@@ -30,7 +31,7 @@ class _WholeRequest(Request):  # type: ignore[misc]
 async def answer(method: Callable[..., Any], scope: dict[str, Any], receive: Any, send: Any) -> None:
     """Calls a method with the request, unless it has no parameter, and sends its result."""
     request = _WholeRequest(scope, await Request(scope, receive).body(), receive)
-    result = method(request) if inspect.signature(method).parameters else method()
+    result = method(request) if signature_of(method).parameters else method()
     await _response(await result if inspect.iscoroutine(result) else result)(scope, receive, send)
 
 
@@ -39,7 +40,7 @@ async def started(app: Any, at_exit: Callable[[Callable[[], Any]], None]) -> Any
     from uvicorn import Config
     from uvicorn.lifespan.on import LifespanOn
 
-    app = app if inspect.signature(app).parameters else app()
+    app = app if signature_of(app).parameters else app()
     lifespan = LifespanOn(Config(app, log_config=None, log_level="warning", proxy_headers=False, ws="none"))
     await lifespan.startup()
     if lifespan.should_exit:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import inspect
 import sys
 from collections.abc import Iterator
 from typing import Any, Callable
 
+from ..._runtime.annotations import signature_of
 from ._host import get_replica_context
 
 
@@ -40,7 +40,7 @@ def _routes(router: Any) -> Iterator[Any]:
 
 def _supply_instance(route: Any) -> None:
     """FastAPI has taken `self` for a parameter of the query. This makes it a dependency instead."""
-    fastapi, signature = sys.modules["fastapi"], inspect.signature(route.endpoint)
+    fastapi, signature = sys.modules["fastapi"], signature_of(route.endpoint)
     if next(iter(signature.parameters), None) != "self":
         return
     first, *others = [it.replace(kind=it.KEYWORD_ONLY) for it in signature.parameters.values()]
@@ -48,9 +48,7 @@ def _supply_instance(route: Any) -> None:
     route.endpoint.__signature__ = signature.replace(parameters=[first, *others])
     is_http = isinstance(route, fastapi.routing.APIRoute)
     kind = fastapi.routing.APIRoute if is_http else fastapi.routing.APIWebSocketRoute
-    settings = {
-        name: getattr(route, name) for name in inspect.signature(kind).parameters if hasattr(route, name)
-    }
+    settings = {name: getattr(route, name) for name in signature_of(kind).parameters if hasattr(route, name)}
     if getattr(route, "stream_item_type", None):
         # FastAPI finds the type of a generator's items only if it is given no model.
         del settings["response_model"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import os
 import sys
 from collections.abc import Mapping
@@ -12,6 +11,7 @@ from types import SimpleNamespace
 from typing import Any, Callable, Optional
 
 from ... import api, train
+from ..._runtime.annotations import signature_of
 from ..._runtime.errors import RemoteTraceback
 from ..._runtime.reservations import reserve_for_process
 from .._demands import accelerator_of, demand_of
@@ -110,7 +110,7 @@ class DataParallelTrainer:
 
 
 def _takes_config(function: Callable[..., Any]) -> bool:
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     try:
         signature.bind(*[None] * bool(signature.parameters))
     except TypeError as error:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Iterator, Mapping
 from random import Random
 from typing import Any
 
+from ...._runtime.annotations import signature_of
 from ...._runtime.notes import note
 from ...._sweeps.searches import Later
 from ....sweeps import Grid, Search, Trial
@@ -29,7 +29,7 @@ class Custom(Search):
 
     def configure(self, metric: str | None, mode: str | None, **spec: Any) -> None:
         method = self.searcher.set_search_properties
-        if not any(it.kind is it.VAR_KEYWORD for it in inspect.signature(method).parameters.values()):
+        if not any(it.kind is it.VAR_KEYWORD for it in signature_of(method).parameters.values()):
             spec = {}
         if not method(metric, mode, self.space, **spec) and any(variables(self.space)):
             name = type(self.searcher).__name__

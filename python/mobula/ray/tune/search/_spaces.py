@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import copy
-import inspect
 from collections.abc import Iterator, Mapping
 from dataclasses import fields
 from numbers import Real
 from random import Random
 from typing import Any
 
+from ...._runtime.annotations import signature_of
 from ...._sweeps.bounds import choices
 from ...._sweeps.searches import is_plain
 from ....sweeps import Grid
@@ -115,7 +115,7 @@ class _Config(dict[Any, Any]):
 def _evaluated(domain: Domain, config: Any, random: Random) -> Any:
     if not isinstance(domain, Function):
         return domain(random)
-    return domain.func(_Config(config)) if inspect.signature(domain.func).parameters else domain.func()
+    return domain.func(_Config(config)) if signature_of(domain.func).parameters else domain.func()
 
 
 def _with(whole: Any, path: Path, value: Any) -> Any:

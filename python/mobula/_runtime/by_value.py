@@ -1,0 +1,55 @@
+"""cloudpickle, which sends the code of a script by value, extended to the annotations of Python 3.14."""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from io import BytesIO
+from types import FunctionType
+from typing import Any, ForwardRef
+
+import cloudpickle
+
+if sys.version_info < (3, 14):
+    Pickler = cloudpickle.Pickler
+else:
+    from annotationlib import Format
+
+    from .annotations import annotations_of, evaluate_annotations, holds_globals
+
+    class Pickler(cloudpickle.Pickler):
+        def reducer_override(self, value: Any) -> Any:
+            if holds_globals(value):
+                text = value.evaluate(format=Format.STRING)
+                return partial(ForwardRef, is_class=value.__forward_is_class__), (text,)
+            if type(value) is FunctionType:
+                return self._reduce_function(value)
+            reduced = super().reducer_override(value)
+            if isinstance(value, type) and reduced is not NotImplemented and len(reduced) > 2:
+                members, _ = reduced[2]
+                # cloudpickle sends the annotations of a class only if something has read them before.
+                if value.__annotate__ and "__annotations_cache__" not in members:
+                    members["__annotations_cache__"] = evaluate_annotations(value)
+            return reduced
+
+        def _reduce_function(self, function: FunctionType) -> Any:
+            # A wrapper of a class has this as an attribute. It holds the namespace of that class.
+            if function.__name__ == "__annotate__":
+                return type(None), ()
+            try:
+                return super().reducer_override(function)
+            except Exception:
+                return super().reducer_override(_with_readable_annotations(function))
+
+    def _with_readable_annotations(function: FunctionType) -> FunctionType:
+        copy = FunctionType(function.__code__, function.__globals__, closure=function.__closure__)
+        for name in "__name__", "__qualname__", "__module__", "__doc__", "__defaults__", "__kwdefaults__":
+            setattr(copy, name, getattr(function, name))
+        copy.__dict__, copy.__annotations__ = function.__dict__, annotations_of(function)
+        return copy
+
+
+def dumps(obj: Any, protocol: int | None = None, buffer_callback: Any = None) -> bytes:
+    file = BytesIO()
+    Pickler(file, protocol, buffer_callback).dump(obj)
+    return file.getvalue()
