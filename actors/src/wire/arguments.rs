@@ -37,7 +37,7 @@ impl<T> NamedArguments<T> {
     }
 }
 
-/// Returns stored arguments as release 0.4.0 reads them, which is as a tuple.
+/// Returns stored arguments as a tuple, which is version 1 of their format.
 #[must_use]
 pub fn without_argument_names(stored: Vec<u8>) -> Vec<u8> {
     as_tuple(&stored).map(|(tuple, _)| tuple).unwrap_or(stored)

@@ -68,7 +68,7 @@ impl Class {
 
 /// The features of this layer. The lower 32 bits belong to the layers above.
 pub(super) mod feature {
-    /// A node that does not listen accepts bulk messages on the call lane. Only 0.4.0 checks it.
+    /// A node that does not listen accepts bulk messages on the call lane. Every node sets it.
     pub(crate) const BULK_AS_CALLS: u64 = 1 << 32;
     /// The sender is a relay if it listens, and otherwise uses relays.
     pub(crate) const RELAY: u64 = 1 << 33;
@@ -164,18 +164,19 @@ impl Hello {
         }
     }
 
+    /// Returns the number of the sender's release, or 0 for one from before these numbers.
+    pub(super) fn release(&self) -> u8 {
+        (self.features >> RELEASE_SHIFT) as u8
+    }
+
     /// Refuses a peer that is more than one release away (HL-1).
     pub(super) fn check_release(&self) -> Result<(), HelloError> {
-        let theirs = match self.features >> RELEASE_SHIFT {
-            // Release 0.4.0 has no number yet, and is the first with direct connections.
-            0 if self.features & feature::DIRECT != 0 => 4,
-            0 => return Err(HelloError::Release { theirs: "0.3.0 or earlier".into() }),
-            number => number,
+        let theirs = match self.release() {
+            0 => "0.4.0 or earlier".into(),
+            number if number.abs_diff(RELEASE) > 1 => format!("0.{number}.0"),
+            _ => return Ok(()),
         };
-        if theirs.abs_diff(RELEASE.into()) > 1 {
-            return Err(HelloError::Release { theirs: format!("0.{theirs}.0") });
-        }
-        Ok(())
+        Err(HelloError::Release { theirs })
     }
 
     pub(super) fn node(&self, key: PeerKey) -> NodeId {
@@ -230,10 +231,9 @@ mod tests {
         let check = |features| Hello { features, ..hello() }.check_release();
         let accepted = (1..=u8::MAX).filter(|it| check(u64::from(*it) << RELEASE_SHIFT).is_ok());
         assert_eq!(Vec::from_iter(accepted), [RELEASE - 1, RELEASE, RELEASE + 1]);
-        // These are the features of 0.4.0 and of 0.3.0.
-        assert_eq!(check(feature::BULK_AS_CALLS | feature::DIRECT | 3), Ok(()));
-        let refused = check(feature::BULK_AS_CALLS | 1).unwrap_err().to_string();
-        assert!(refused.contains("0.3.0 or earlier") && refused.contains("one release at a time"));
+        // These are the features of 0.4.0, which has no number.
+        let refused = check(feature::BULK_AS_CALLS | feature::DIRECT | 3).unwrap_err().to_string();
+        assert!(refused.contains("0.4.0 or earlier") && refused.contains("one release at a time"));
     }
 
     #[test]

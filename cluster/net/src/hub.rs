@@ -123,14 +123,14 @@ impl Hub {
         self: &Arc<Self>,
         node: NodeId,
         address: Option<String>,
-        terms: Terms,
+        hello: &Hello,
         chosen: bool,
         task_waker: &Arc<AtomicWaker>,
         waker: &Waker,
     ) -> Claim {
         let mut links = self.links();
         let Some(link) = links.map.get(&node.key).cloned() else {
-            let link = Link::new(Arc::clone(self), node, address, terms);
+            let link = Link::new(Arc::clone(self), node, address, hello);
             link.attach(task_waker);
             links.map.insert(node.key, link.clone());
             links.wake();

@@ -19,7 +19,7 @@ use self::connections::Bulk;
 use super::{
     access::rights::{Denied, Rights, Verb},
     direct::connect::Opened,
-    hello::Terms,
+    hello::{Hello, RELEASE, Terms},
     hub::Hub,
     limits::HEAD_BYTES_MAX,
     message::{Lane, Message, Order, Pieces, Refused, Why},
@@ -37,6 +37,7 @@ struct Inner {
     node: NodeId,
     address: Option<String>,
     terms: Terms,
+    release: u8,
     hub: Arc<Hub>,
     control: Queue,
     call: Queue,
@@ -80,13 +81,14 @@ pub(super) enum End {
 }
 
 impl Link {
-    pub(super) fn new(hub: Arc<Hub>, node: NodeId, address: Option<String>, terms: Terms) -> Self {
+    pub(super) fn new(hub: Arc<Hub>, node: NodeId, address: Option<String>, hello: &Hello) -> Self {
         let queue =
             |lane| Queue::new(lane, hub.limits.lane_bytes_max, hub.limits.lane_messages_max);
         Self(Arc::new(Inner {
             node,
             address,
-            terms,
+            terms: hello.terms(&hub.versions, hub.features),
+            release: hello.release(),
             control: queue(Lane::Control),
             call: queue(Lane::Call),
             bulk: queue(Lane::Bulk),
@@ -113,6 +115,13 @@ impl Link {
     #[must_use]
     pub fn terms(&self) -> Terms {
         self.0.terms
+    }
+
+    /// Whether the peer runs the release before that of this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_of_previous_release(&self) -> bool {
+        self.0.release < RELEASE
     }
 
     /// Queues a message without waiting. Messages of a lane are written in the order in which they

@@ -153,7 +153,6 @@ fn purpose_of(installed: &Installed) -> (Work, String) {
         let (_, value) = installed.variables.iter().find(|(name, _)| name == wanted)?;
         Some(value.to_string_lossy().into_owned())
     };
-    // Nodes of release 0.3.0 and earlier send neither name.
     match value_of(STAGE_VARIABLE) {
         Some(stage) => (Work::Stage, stage),
         None => (Work::Replica, value_of(SERVICE_VARIABLE).unwrap_or_else(|| "python".into())),

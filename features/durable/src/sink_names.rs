@@ -26,7 +26,7 @@ impl Runtime {
     pub(crate) async fn check_sink(&self, name: &str) -> Result<(), Fault> {
         let rows = self.committer.read(sql!("SELECT name FROM mobula_meta")).await;
         let stored = rows.iter().filter_map(|row| row.text(0).ok()?.strip_prefix(KIND_PREFIX));
-        // Nodes of earlier releases do not record their sinks.
+        // A node that is starting may not have recorded its sinks yet.
         let (members, prefix) = (self.members(), label(KIND_PREFIX));
         let labels = members.iter().flat_map(|member| &member.labels);
         let mut known: Vec<_> =

@@ -84,18 +84,15 @@ pub(crate) enum Deletion {
 /// The term of the owner that wrote a checkpoint, and a counter.
 pub(crate) type Version = (u64, u64);
 
-/// The latest checkpoint of a key. Release 0.4.0 has only the first two fields.
+/// The latest checkpoint of a key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) version: Version,
     /// `None` if the actor saves no state, or has deleted it.
     pub(crate) state: Option<ByteBuf>,
-    #[serde(default = "now")]
     pub(crate) written_at: Millis,
     /// Its actor runs, and has set a timer or can expire, so the next owner starts it at once.
-    #[serde(default)]
     pub(crate) is_awake: bool,
-    #[serde(default)]
     pub(crate) reminders: Vec<Reminder>,
 }
 

@@ -94,7 +94,7 @@ impl Replica {
 
     /// Keeps the newer version of each entry.
     pub(crate) fn merge(&mut self, entries: Vec<(String, Entry)>) {
-        // A copy on a node of 0.4.0 lacks the schedule.
+        // A node of 0.5.0 can hold a copy that has lost its schedule on the way through an older node.
         let rank = |entry: &Entry| (entry.version, entry.is_awake || !entry.reminders.is_empty());
         for (key, entry) in entries {
             if self.entries.get(&key).is_none_or(|known| rank(known) < rank(&entry)) {

@@ -44,7 +44,6 @@ class Keys:
         self.name: str = options.name or code.target.__qualname__
         if not options.name:
             _check_namesakes(code.target)
-        # A worker of release 0.4.0 takes only calls without it.
         self.expiry_ms = () if options.expire_after is None else (round(options.expire_after * 1_000),)
         self.takes_key = _accepts(code.signature, "key")
         if not self.takes_key and not _accepts(code.signature):

@@ -34,7 +34,7 @@ class OwnFile(ClassFile):
 
 
 class _OwnPython:
-    """Arrives as the version of Python that the receiver has, which may be a node of 0.4.0."""
+    """Arrives as the version of Python that the receiver has."""
 
     def __reduce__(self) -> tuple[Any, tuple[()]]:
         return python_version, ()

@@ -14,10 +14,9 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from .. import api
-from .._runtime.driver import current, status_of
+from .._runtime.driver import current
 from .._runtime.frames import Notice
 from .._runtime.options import COUNT_MAX
-from .._runtime.session import Session
 from .._tasks.functions import RETRIES_DEFAULT
 from .._tasks.parts import Parts, split
 from ._actor_table import OWN_PREFIX
@@ -26,9 +25,6 @@ from ._mailbox import own_mailbox
 from ._refs import ObjectRef, adopted, has_failed
 
 PLANS_MAX = 1_024
-
-# The sessions that have found no node of the previous release. They do not look again.
-_upgraded: set[bytes] = set()
 
 
 class Lineage(NamedTuple):
@@ -61,15 +57,6 @@ class Lineage(NamedTuple):
         if not has_failed(item.ref):
             ref._watched().wait()
         return ref
-
-
-def keeps_lineage(session: Session) -> bool:
-    """Items are lost only with another node, and the workers of release 0.4.0 cannot replace them."""
-    if session.is_private:
-        return False
-    if session.identity not in _upgraded and not status_of(session).get("has_previous_release"):
-        _upgraded.add(session.identity)
-    return session.identity in _upgraded
 
 
 def _locate(lineage: Lineage, index: int, item: Stored) -> Parts:

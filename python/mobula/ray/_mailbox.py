@@ -175,7 +175,7 @@ class Mailbox:
 
 
 Mailbox.__name__ = f"{OWN_PREFIX}Mailbox"
-# Its pickle has this name, under which the workers of release 0.4.0 find theirs.
+# Its pickle has this name in all releases.
 Mailbox.__module__ = f"{__package__}._generators"
 
 _starting = threading.Lock()

@@ -14,7 +14,7 @@ from .._tasks.calls import RELOAD
 from .._tasks.parts import split
 from ._demands import amounts_of, demand_of, warn_of_store_memory
 from ._generators import ObjectRefGenerator, dynamic_result
-from ._lineage import Lineage, keeps_lineage
+from ._lineage import Lineage
 from ._missing import lacks
 from ._program import Context, check_namespace
 from ._refs import Part, started
@@ -118,7 +118,8 @@ def results(remote: Callable[..., Any], call: Call, options: Mapping[str, Any], 
     """Starts a task or a call with `remote`, and returns what its `num_returns` asks for."""
     if call.retries:
         remote = partial(remote, **{RELOAD: None})
-    retries = retries if retries and isinstance(call.returns, str) and keeps_lineage(current()) else 0
+    # Items are lost only with another node.
+    retries = retries if retries and isinstance(call.returns, str) and not current().is_private else 0
     if retries:
         remote = partial(remote, _ray_replaceable=True)
     if call.returns == "streaming":

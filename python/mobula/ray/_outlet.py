@@ -98,10 +98,9 @@ class _Sender:
         sent, self.sent, self.unconfirmed_bytes = self.sent, [], 0
         return sent
 
-    def keep(self, answers: list[dict[int, Stored] | None]) -> None:
-        """The mailbox of an earlier release answers with None."""
+    def keep(self, answers: list[dict[int, Stored]]) -> None:
         for items in answers:
-            self.repeated.update(items or {})
+            self.repeated.update(items)
         self.resumed = monotonic()
 
     def result(self) -> Parts | None:

@@ -3,12 +3,9 @@
 import json
 import os
 import time
-from unittest import mock
 
-import mobula
 import mobula.ray as ray
 import numpy as np
-from mobula.ray import _lineage
 from mobula.ray.cluster_utils import Cluster
 from mobula.ray.exceptions import ObjectLostError, RayActorError, TaskUnschedulableError
 from mobula.ray.util import placement_group, placement_group_table, remove_placement_group
@@ -201,17 +198,6 @@ class SeveralNodes(TestCase):
         self.assertEqual(get(shrinking[1])[0], 1)
         self.assertRaisesRegex(ObjectLostError, "item 2 of items", get, shrinking[2])
         self.assertRaises(ObjectLostError, get, once[0])
-
-    def test_a_generator_asks_no_worker_of_the_previous_release_to_replace_its_items(self):
-        @ray.remote(num_cpus=0, num_returns="dynamic")
-        def items():
-            yield 0
-
-        self.assertIs(mobula.status()["has_previous_release"], False)
-        with mock.patch.object(_lineage, "_upgraded", set()):
-            with mock.patch.object(_lineage, "status_of", return_value={"has_previous_release": True}):
-                self.assertIsNone(get(items.remote())._lineage)
-            self.assertIsNotNone(get(items.remote())._lineage)
 
     def test_another_process_can_cancel_a_generator_with_retries(self):
         @ray.remote(num_cpus=0)

@@ -38,7 +38,7 @@ pub fn is_version_label(label: &str) -> bool {
     label.starts_with(VERSION_PREFIX)
 }
 
-/// Returns the services that a member declares, each with its version. Nodes of 0.4.0 name none.
+/// Returns the services that a member declares, each with its version.
 pub fn declared_by(member: &Member) -> impl Iterator<Item = (&str, &str)> {
     let services = member.labels.iter().filter_map(|label| label.strip_prefix(SERVICE_PREFIX));
     services.filter_map(|service| Some((service, version_of(member, service)?)))

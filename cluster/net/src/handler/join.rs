@@ -136,8 +136,7 @@ impl LaneHandler {
             self.hub.claim_bulk(node, &self.task_waker, cx.waker())
         } else {
             let dial = address.clone();
-            let terms = hello.terms(&self.hub.versions, self.hub.features);
-            self.hub.claim_control(node, dial, terms, *chosen, &self.task_waker, cx.waker())
+            self.hub.claim_control(node, dial, hello, *chosen, &self.task_waker, cx.waker())
         };
         match claim {
             Claim::Wait => Ok(false),

@@ -191,11 +191,11 @@ async fn join(
             _ => return Err(DialOutcome::Denied),
         }
     }
-    let (node, terms) = (hello.node(peer), hello.terms(&hub.versions, hub.features));
+    let node = hello.node(peer);
     let task_waker = Arc::default();
     let claim = poll_fn(|cx| {
         let address = Some(address.clone()).filter(|address| !address.is_empty());
-        match hub.claim_control(node, address, terms, peer_chooses, &task_waker, cx.waker()) {
+        match hub.claim_control(node, address, hello, peer_chooses, &task_waker, cx.waker()) {
             Claim::Wait => Poll::Pending,
             Claim::Carry(link) => Poll::Ready(Ok(link)),
             Claim::Spare => Poll::Ready(Err(Packet::Spare)),

@@ -269,7 +269,18 @@ async fn a_node_older_than_the_previous_release_is_refused_with_the_steps_to_upg
     let mut new = Node::start(config(&second, &[&first])).await;
     new.dial(&old);
     let DialOutcome::Other(why) = new.outcome().await else { panic!("a reason") };
-    assert!(why.contains("0.3.0 or earlier") && why.contains("one release at a time"), "{why}");
+    assert!(why.contains("0.4.0 or earlier") && why.contains("one release at a time"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_link_to_a_node_of_the_previous_release_says_so() {
+    let (first, second) = (Identity::generate(), Identity::generate());
+    let own_features = u64::from(hello::RELEASE - 1) << hello::RELEASE_SHIFT;
+    let mut old = Node::start(NetConfig { own_features, ..config(&first, &[&second]) }).await;
+    let mut new = Node::start(config(&second, &[&first])).await;
+    new.dial(&old);
+    assert!(new.up().await.is_of_previous_release());
+    assert!(!old.up().await.is_of_previous_release());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -225,7 +225,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ("mobula.code.declarations/1", CODE),
     ("mobula.code.jobs/1", CODE),
     ("mobula.dashboard/1", &[]),
-    ("mobula.declared/1", &[(&["*"], Right(Members), Ordinary)]),
+    ("mobula.declared/1", &[]),
     ("mobula.job-step/1", &[]),
     ("mobula.jobs/1", &[
         (&["Read"], Right(Members), Ordinary),

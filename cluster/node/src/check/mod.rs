@@ -166,7 +166,7 @@ impl Description {
     }
 }
 
-/// The subject for the arguments of a kind with their names. The kind itself has them as a tuple, for 0.4.0.
+/// The subject for the arguments of a kind with their names. The kind itself has them as a tuple, and 0.5.0 compares both.
 fn new_of(kind: &str) -> String {
     format!("`new` of {kind}")
 }

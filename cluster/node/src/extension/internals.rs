@@ -98,11 +98,12 @@ pub fn code_right(node: &Node, member: NodeId) -> Option<bool> {
     node.cluster()?.peers.code_right(member)
 }
 
-/// Returns whether a member is connected and runs release 0.4.0.
+/// Returns whether a member is connected and runs the release before that of this node.
 #[doc(hidden)]
 #[must_use]
 pub fn is_of_previous_release(node: &Node, member: NodeId) -> bool {
-    node.cluster().is_some_and(|cluster| cluster.peers.is_of_previous_release(member))
+    let link = node.cluster().and_then(|cluster| cluster.peers.link(member));
+    link.is_some_and(|link| link.is_of_previous_release())
 }
 
 /// Returns whether a member is known to lack a right. Without a connection, that is not known.
@@ -132,14 +133,11 @@ pub fn hosted(node: &Node, kind: &str) -> Option<Hosted> {
     node.cluster()?.hosting.kinds.get(kind).cloned()
 }
 
-/// Returns encoded arguments in a form that every connected member can read.
+/// Returns encoded arguments as they are, since every member can read them.
 #[doc(hidden)]
 #[must_use]
-pub fn args_for_all(node: &Node, args: Vec<u8>) -> Vec<u8> {
-    match node.cluster() {
-        Some(cluster) => cluster.routing.arguments_for(&cluster.peers.linked(), args),
-        None => args,
-    }
+pub fn args_for_all(_: &Node, args: Vec<u8>) -> Vec<u8> {
+    args
 }
 
 /// Waits until all extensions of the node have started, which they do one after the other. Never

@@ -105,9 +105,6 @@ impl Peers {
         if node == self.id {
             return self.join_state();
         }
-        if self.is_of_previous_release(node) {
-            return JoinState::Joined;
-        }
         let module = self.link(node).and_then(|_| self.module(node));
         let Some(module) = module else { return JoinState::Waiting };
         module.call(MemberMsg::JoinState).await.unwrap_or(JoinState::Waiting)

@@ -18,7 +18,6 @@ pub(crate) mod member;
 pub(crate) mod membership;
 pub(crate) mod peer_events;
 pub(crate) mod peers;
-pub(crate) mod previous_release;
 pub(crate) mod protocol;
 pub(crate) mod quorum;
 pub(crate) mod records;

@@ -84,7 +84,7 @@ impl Placer {
             let why = "arguments for another node must not contain replies or payloads";
             return Err(SpawnError::Refused(why.into()));
         }
-        let bytes = self.routing.arguments_for(&[node], std::mem::take(&mut args.head));
+        let bytes = std::mem::take(&mut args.head);
         let Request { settings, order, seed, .. } = request;
         let timeout = settings.start_timeout.saturating_add(ANSWER_SLACK);
         let timeout = if order.epoch > Epoch(1) { timeout + TURN_SLACK } else { timeout };

@@ -186,10 +186,7 @@ impl<D: Duty> Role<D> {
     }
 
     pub(super) fn candidates<'a>(&self, members: &'a [Member]) -> Candidates<'a> {
-        let may_hold = |member: &Member| {
-            D::may_hold(self.name(), member) && !self.0.peers.is_of_previous_release(member.node)
-        };
-        Candidates::new(self.name(), members, &may_hold)
+        Candidates::new(self.name(), members, &|member| D::may_hold(self.name(), member))
     }
 
     /// Changes the state, and wakes all that wait for it.

@@ -8,8 +8,7 @@
 
 use mobula_actors::Why;
 use mobula_actors::carrier::ExportedActor;
-use mobula_actors::id::NodeId;
-use mobula_actors::wire::{Outgoing, Reading, stored};
+use mobula_actors::wire::{Outgoing, Reading};
 use mobula_net::{Lane, Link};
 
 use crate::routing::Routing;
@@ -17,18 +16,12 @@ use crate::routing::credit::SendWindow;
 use crate::routing::frames::NAMED;
 use crate::routing::shape_exchange::Introduced;
 
-/// The bit in the hello without which a node of 0.4.0 sends no values with names.
+/// The bit in the hello for values with names. Every node sets it.
 pub(crate) const NAMES: u64 = 2;
-/// The bit of the nodes that take the names of the arguments of `new`, and aliases, unlike those of 0.4.0.
+/// The bit for aliases and the names of the arguments of `new`. A node of 0.5.0 takes a peer without it for an older one.
 pub(crate) const MORE_NAMES: u64 = 4;
 
 impl Routing {
-    /// Returns stored arguments in a form that these nodes can read, as far as they are connected.
-    pub(crate) fn arguments_for(&self, readers: &[NodeId], stored: Vec<u8>) -> Vec<u8> {
-        let has_old_reader = readers.iter().any(|node| self.peers.is_of_previous_release(*node));
-        if has_old_reader { stored::without_argument_names(stored) } else { stored }
-    }
-
     /// Returns the target of the frame for a message.
     #[cold]
     pub(super) fn prepare(

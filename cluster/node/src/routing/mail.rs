@@ -32,7 +32,6 @@ pub struct Mail {
     pub(crate) protocol: u64,
     pub(crate) messages: Vec<Waited>,
     /// The receiver may only know the names under which the messages have arrived.
-    #[serde(default)]
     pub(crate) aliases: Aliases,
 }
 
@@ -90,10 +89,7 @@ impl Routing {
         hand_over: impl FnOnce(Mail) -> F,
     ) -> Result<bool, CallError> {
         let protocol = self.announce_mail(to, schema).await.map_err(CallError::Rejected)?;
-        let aliases = match self.peers.is_of_previous_release(to) {
-            true => Aliases::default(),
-            false => schema.analysis(&self.peers.system).aliases(&self.peers.system).clone(),
-        };
+        let aliases = schema.analysis(&self.peers.system).aliases(&self.peers.system).clone();
         let is_taken =
             hand_over(Mail { protocol, messages: self.pack(to, batch), aliases }).await?;
         for message in batch.iter_mut().filter(|_| is_taken) {

@@ -49,7 +49,7 @@ pub(crate) struct OversizedFrame {
 /// Why a frame was not handled.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Undelivered {
-    /// The limit applies, or the other node lacks the right or the release for such frames.
+    /// The limit applies, or the other node lacks the right for such frames.
     Limited,
     Disconnected,
     /// One of the two stores has failed with this error.

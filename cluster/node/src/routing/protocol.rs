@@ -7,7 +7,6 @@ use mobula_actors::{Exit, Payload, Reply, SpawnBoxed, protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::access::authority::Violation;
-use crate::members::previous_release::entries_of_hand_over;
 use crate::protocol::NodeProtocol;
 use crate::routing::Routing;
 use crate::routing::children::Located;
@@ -30,7 +29,7 @@ pub(crate) enum RoutingMsg {
     Checkpoint { actor: ActorId, epoch: Epoch, sequence: u64, state: Payload, stored: Reply<()> },
     /// Is answered when the receiver has read all that the sender has put on the call lane before.
     Flush { read: Reply<()> },
-    /// Only for release 0.4.0: the sender is about to leave, and the children with these origins will get another home.
+    /// No node sends this. It remains because variants are encoded by their positions.
     HandOver { origins: Vec<u64> },
     /// The entries of the sender in the table of roots have changed.
     Roots { entries: Announcement, known: Reply<()> },
@@ -62,7 +61,7 @@ impl NodeProtocol for RoutingMsg {
     async fn handle(self, from: NodeId, routing: Arc<Routing>) {
         match self {
             Self::Locate { actor, next, reply } => routing.answer_locate(actor, next, reply),
-            Self::HandOver { origins } => routing.record_roots(from, entries_of_hand_over(origins)),
+            Self::HandOver { .. } => {}
             Self::Roots { entries, known } => {
                 routing.record_roots(from, entries);
                 known.send(());

@@ -35,7 +35,7 @@ const ORIGINS_MAX: usize = 1_024;
 const ENTRIES_PER_MESSAGE: usize = 256;
 
 /// Stands for the name of a tree, which not every member has the right to know.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct TreeKey(u64);
 
 /// Tells apart the trees that have had one name. The older tree is the smaller.
@@ -237,11 +237,7 @@ impl Routing {
 
     async fn send_unsent_roots(self: Arc<Self>, node: NodeId) {
         let peers = &self.peers;
-        let is_out_of_reach = || {
-            !peers.membership.is_living(node)
-                || peers.engine.is_stopping()
-                || peers.is_of_previous_release(node)
-        };
+        let is_out_of_reach = || !peers.membership.is_living(node) || peers.engine.is_stopping();
         loop {
             peers.until(|| peers.ensure_link(node) || is_out_of_reach()).await;
             let Some(trees) = self.take_unsent_roots(node, is_out_of_reach()) else { break };

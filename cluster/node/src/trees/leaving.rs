@@ -88,7 +88,8 @@ impl Trees {
                 let Some(tree_root) = self.councils.tree_root(id) else { return };
                 return self.pass_on(id, &tree_root).await;
             }
-            if let Some(module) = self.peers.module(root).filter(|_| self.takes_withdrawals(root)) {
+            let is_living = self.peers.membership.is_living(root);
+            if let Some(module) = self.peers.module(root).filter(|_| is_living) {
                 // A root that does not answer is dead, or is about to be declared so.
                 let _ = module.call(|done| TreeMsg::Withdraw { id: id.clone(), done }).await;
             }
@@ -96,10 +97,6 @@ impl Trees {
                 return;
             }
         }
-    }
-
-    fn takes_withdrawals(&self, root: NodeId) -> bool {
-        self.peers.membership.is_living(root) && !self.peers.is_of_previous_release(root)
     }
 
     /// Whether a tree is getting a new root, which may need the vote of this node, or may be this node.
@@ -131,7 +128,7 @@ impl Trees {
             self.until_release_is_known(id).await;
         }
         root.step_down();
-        if !is_released || self.peers.has_member_of_previous_release() {
+        if !is_released {
             return;
         }
         let successor = match self.councils.flush(id).await {
@@ -161,12 +158,8 @@ impl Trees {
         let has_successors = self.successor(id, &self.peers.members()).is_some();
         let Some(entry) = self.routing.roots.entry(tree, self.peers.id) else { return false };
         let entry = RootEntry { has_successors, is_released: has_successors, ..entry };
-        self.routing.publish_root(tree, Some(entry.clone()));
-        if !has_successors {
-            return false;
-        }
-        self.peers.announce_hand_over(&entry.origins);
-        true
+        self.routing.publish_root(tree, Some(entry));
+        has_successors
     }
 
     async fn until_release_is_known(&self, id: &CouncilId) {

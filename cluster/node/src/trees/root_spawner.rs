@@ -167,9 +167,7 @@ impl RootSpawner {
             seed: request.seed.clone(),
             settings: request.settings.clone(),
         };
-        let mut stored = StoredChild::of(self.trees(), parts)?;
-        // The next root has no declaration of this child to fall back on.
-        stored.args = self.trees().routing.arguments_for(&self.trees().peers.linked(), stored.args);
+        let stored = StoredChild::of(self.trees(), parts)?;
         let used = self.trees().councils.read(&self.id, Council::bytes).unwrap_or(0);
         if used + encoded(&stored).len() > COUNCIL_BYTES_MAX {
             return Err(format!("a tree stores {COUNCIL_BYTES_MAX} bytes: use several trees"));

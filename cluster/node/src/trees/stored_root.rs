@@ -68,8 +68,7 @@ impl StoredRoot {
     /// # Errors
     /// Describes the part that cannot leave this process.
     pub fn encode(&self, child: ChildParts) -> Result<Vec<u8>, String> {
-        let trees = &self.placer.trees;
-        Ok(trees.routing.arguments_for(&trees.peers.linked(), StoredChild::of(trees, child)?.args))
+        Ok(StoredChild::of(&self.placer.trees, child)?.args)
     }
 
     /// Returns the seed for arguments that the node `by` has encoded.

@@ -190,8 +190,8 @@ impl StoredChild {
     }
 }
 
-/// Decodes a record that has children. In one from a node of 0.4.0, their arguments stand by position, and
-/// follow once more with names.
+/// Decodes a record that has children. A council can still hold one that release 0.4.0 has written, in which their
+/// arguments stand by position, and follow once more with names.
 pub(super) fn decode_with_args<T: DeserializeOwned>(
     bytes: &[u8],
     children: fn(&mut T) -> &mut [StoredChild],

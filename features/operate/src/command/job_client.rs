@@ -10,7 +10,7 @@ use mobula_node::{Member, Node, Standing};
 use super::connect::CONNECT_TIMEOUT;
 use crate::error::{Context, OperateError, Result};
 use crate::jobs::protocol::{JobMsg, JobSpec, Position, Progress, TRANSFER_TIMEOUT};
-use crate::jobs::{Jobs, Submission, replicas_among};
+use crate::jobs::{Jobs, Submission};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Long enough for an overloaded member to say what it hosts.
@@ -36,25 +36,21 @@ impl<'a> JobClient<'a> {
     }
 
     /// Stores a job on the oldest node, which is the least likely to be scaled away, and returns its id.
-    pub(super) async fn submit(&mut self, mut spec: JobSpec) -> Result<String> {
+    pub(super) async fn submit(&mut self, spec: JobSpec) -> Result<String> {
         let (id, mut hosts) = (spec.token.job_id(), hosts(self.node));
         hosts.retain(Member::is_available);
         let oldest = hosts.first().map(|host| host.node).ok_or_else(|| {
             OperateError::new("all nodes that accept jobs are draining or silent: try again")
         })?;
-        spec.replicas = replicas_among(&hosts);
-        // The oldest node starts the job, so it must be the last to learn of it.
-        for host in spec.replicas.iter().skip(1).rev().chain([&oldest]) {
-            let submission = Submission::spec(spec.clone()).on(*host);
-            let submission =
-                submission.placement_timeout(CONNECT_TIMEOUT).start_timeout(TRANSFER_TIMEOUT);
-            match self.node.spawn(submission).await {
-                Ok(submission) => submission.stop(),
-                Err(error) => {
-                    // This fails if no node has the job yet.
-                    let _ = self.cancel(&id).await;
-                    return Err(error).context("cannot submit the job");
-                }
+        let submission = Submission::spec(spec).on(oldest);
+        let submission =
+            submission.placement_timeout(CONNECT_TIMEOUT).start_timeout(TRANSFER_TIMEOUT);
+        match self.node.spawn(submission).await {
+            Ok(submission) => submission.stop(),
+            Err(error) => {
+                // This fails if no node has the job yet.
+                let _ = self.cancel(&id).await;
+                return Err(error).context("cannot submit the job");
             }
         }
         Ok(id)

@@ -6,14 +6,13 @@
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{Actor, Fault, Kind, Spec};
+use mobula_actors::{Actor, Fault, Kind};
 use mobula_node::roles::{Duty, Role};
 use mobula_node::{Member, Node, WeakNode};
 use tokio::sync::oneshot;
 
 use super::job::{Job, State};
-use super::previous_release;
-use super::protocol::{Attempt, JobMsg, JobSpec, NoMessage, TRANSFER_TIMEOUT, Update};
+use super::protocol::{Attempt, JobMsg, JobSpec, TRANSFER_TIMEOUT, Update};
 use super::runner::{Runner, until_down};
 use super::service::Jobs;
 
@@ -28,8 +27,8 @@ impl Duty for JobDuty {
     const PROTOCOL: &'static str = "mobula.code.jobs/1";
     const STANDBYS: usize = 2;
 
-    fn may_hold(name: &str, member: &Member) -> bool {
-        runs_jobs(member) && !previous_release::is_replica(name)
+    fn may_hold(_: &str, member: &Member) -> bool {
+        member.kinds.iter().any(|kind| kind == Runner::NAME)
     }
 
     async fn receive(
@@ -50,16 +49,11 @@ impl Duty for JobDuty {
     }
 
     async fn serve(node: WeakNode, role: JobRole) {
-        if previous_release::is_replica(role.name()) {
-            return previous_release::supervise(node, role).await;
-        }
         while let Some((node, (spec, state))) =
             node.upgrade().zip(role.read(|job| (job.spec.clone(), job.state.clone())))
         {
             match state {
-                State::Waiting(number) => {
-                    place(&node, &role, Runner::spec((spec, number)), number).await
-                }
+                State::Waiting(number) => place(&node, &role, spec, number).await,
                 State::Running(attempt) => interrupt(&role, attempt),
                 State::Finished(_) => return Jobs::forget_oldest(&node),
             }
@@ -68,11 +62,6 @@ impl Duty for JobDuty {
             }
         }
     }
-}
-
-/// Whether a member can hold jobs and run their attempts.
-pub(super) fn runs_jobs(member: &Member) -> bool {
-    member.kinds.iter().any(|kind| kind == Runner::NAME)
 }
 
 /// An object ends with its owner, so each node that keeps a job makes copies of its own.
@@ -85,16 +74,11 @@ pub(super) async fn copy_files(node: &Node, spec: &mut JobSpec) -> Result<(), Fa
 }
 
 /// Starts the runner of an attempt, and returns when the job no longer waits for it.
-pub(super) async fn place<A: Actor<Msg = NoMessage> + Kind>(
-    node: &Node,
-    role: &JobRole,
-    runner: Spec<A>,
-    number: u32,
-) {
+async fn place(node: &Node, role: &JobRole, spec: JobSpec, number: u32) {
     let Some((demand, jobs)) = role.read(Job::demand).zip(Jobs::of(node).ok()) else {
         return;
     };
-    let runner = runner.needs(demand).anywhere();
+    let runner = Runner::spec((spec, number)).needs(demand).anywhere();
     let runner = runner.placement_timeout(PLACEMENT_TIMEOUT).start_timeout(TRANSFER_TIMEOUT);
     // A runner can take the role before its start is confirmed, and abandoning the start would then end it.
     let (report, started) = oneshot::channel();
@@ -124,7 +108,7 @@ pub(super) async fn place<A: Actor<Msg = NoMessage> + Kind>(
 }
 
 /// Ends an attempt whose runner is gone.
-pub(super) fn interrupt(role: &JobRole, attempt: Attempt) {
+fn interrupt(role: &JobRole, attempt: Attempt) {
     let reason = "the job was interrupted: its node has stopped or died";
     // If the role has passed on meanwhile, the next holder does this.
     let _ = role.change(|job| job.apply(Update::Exited(attempt, Err(reason.into()))));

@@ -120,14 +120,14 @@ pub(super) fn describe(outcome: &Outcome) -> String {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use mobula_actors::id::{ActorId, NodeId};
     use mobula_net::Identity;
 
     use super::*;
     use crate::jobs::protocol::Token;
 
-    pub(in crate::jobs) fn job_with_one_retry(token: Token) -> Job {
+    fn job_with_one_retry(token: Token) -> Job {
         let (replicas, command, files) = Default::default();
         let demand = Demand::default();
         Job::new(JobSpec { token, submitted_us: 0, replicas, command, files, demand, retries: 1 })

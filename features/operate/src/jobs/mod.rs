@@ -19,12 +19,10 @@ use mobula_node::roles::Roles;
 use mobula_node::{Node, NodeBuilder};
 
 use duty::JobDuty;
-#[cfg(feature = "cli")]
-pub(crate) use previous_release::replicas_among;
 use protocol::{JobSpec, NoMessage};
 pub(crate) use service::Jobs;
 
-/// The label of the nodes that give jobs their environment and their GPU. Older ones would ignore both.
+/// The label that `mobula submit` demands for a job with an environment or a GPU.
 pub(crate) const LABEL: &str = "mobula.jobs";
 
 pub(crate) fn host(builder: NodeBuilder) -> NodeBuilder {

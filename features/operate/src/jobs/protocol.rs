@@ -15,7 +15,7 @@ pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
 pub(crate) struct JobSpec {
     pub(crate) token: Token,
     pub(crate) submitted_us: u64,
-    /// Empty, unless the job is kept as in release 0.4.0.
+    /// Empty, unless nodes of 0.5.0 keep the job as [fixed replicas](super::previous_release).
     pub(crate) replicas: Vec<NodeId>,
     pub(crate) command: Vec<String>,
     /// The files of the working directory, by name.
@@ -31,12 +31,7 @@ pub(crate) struct Token(pub(crate) [u8; 32]);
 impl Token {
     /// Returns the public id of the job.
     pub(crate) fn job_id(&self) -> String {
-        self.digest().to_hex()[..12].into()
-    }
-
-    /// Digests are compared in constant time.
-    pub(super) fn digest(&self) -> blake3::Hash {
-        blake3::hash(&self.0)
+        blake3::hash(&self.0).to_hex()[..12].into()
     }
 }
 
@@ -46,8 +41,8 @@ pub(crate) enum JobMsg {
     Read(String, Position, Reply<Option<Progress>>),
     /// The answer is `None` if the node has no such job.
     Cancel(String, Reply<Option<()>>),
-    /// For a job that is kept as in release 0.4.0. The answer is whether the update was accepted. Repeating an update
-    /// has no effect.
+    /// Goes to one of the `replicas` of a job. The answer is whether the update was accepted. Repeating an update has
+    /// no effect.
     Update(Token, Update, Reply<bool>),
 }
 protocol!(JobMsg = "mobula.jobs/1", cold);

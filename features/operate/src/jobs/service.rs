@@ -18,7 +18,6 @@ use tokio::task::JoinSet;
 
 use super::duty::{JobDuty, JobRole};
 use super::job::{Job, State, describe};
-use super::previous_release;
 use super::protocol::{JobMsg, JobSpec, Position, Progress, Update};
 use crate::report::now_us;
 
@@ -60,9 +59,11 @@ impl Jobs {
                 "{JOBS_MAX} jobs are unfinished: wait, or cancel some"
             )));
         }
-        let id = spec.token.job_id();
-        let name = if spec.replicas.is_empty() { id } else { previous_release::replica_name(&id) };
-        let role = roles_of(node)?.found(&name, Job::new(spec)).await?;
+        // Each of the replicas would run the job.
+        if !spec.replicas.is_empty() {
+            return Err(Fault::new("the cluster still has a node of Mobula 0.4.0: upgrade it"));
+        }
+        let role = roles_of(node)?.found(&spec.token.job_id(), Job::new(spec)).await?;
         if let Err(error) = role.replicated().await {
             role.change(|job| job.apply(Update::Finished(Err(error.to_string()))))?;
             return Err(error.into());
@@ -100,8 +101,7 @@ impl Jobs {
     }
 
     fn find(&self, id: &str) -> Option<JobRole> {
-        let roles = self.roles.get()?;
-        roles.get(id).or_else(|| roles.get(&previous_release::replica_name(id)))
+        self.roles.get()?.get(id)
     }
 
     /// An outcome is told only once the standbys have it, since they would otherwise repeat the attempt.
@@ -145,11 +145,7 @@ impl Extension for Jobs {
                 reply.send(self.read(&id, after));
             }
             JobMsg::Cancel(id, reply) => self.cancel(&id, reply),
-            JobMsg::Update(token, update, reply) => {
-                let role = self.find(&previous_release::replica_name(&token.job_id()));
-                let accept = |job: &mut Job| previous_release::accept(job, token, update);
-                reply.send(role.is_some_and(|role| role.change(accept) == Ok(true)));
-            }
+            JobMsg::Update(.., reply) => reply.send(false),
         }
     }
 

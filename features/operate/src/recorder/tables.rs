@@ -14,7 +14,7 @@ const CELL_BYTES_MAX: usize = 500;
 const DETAIL_BYTES_MAX: usize = 32 << 10;
 const ENTRY_ROWS_MAX: usize = 5;
 
-/// Returns the tables without their details, which earlier releases could not decode.
+/// Returns the tables without their details, which only the page of an [`entry`] shows.
 pub(super) async fn of_topic(
     node: &Node,
     topic: Option<Topic>,

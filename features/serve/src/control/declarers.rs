@@ -18,13 +18,11 @@ use crate::control::version::Version;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Nodes that can run a replica with one spec.
+/// Nodes that can run a replica with one spec. Its demands keep it off the nodes of all other offers.
 #[derive(Clone)]
 pub(crate) struct Offer {
     pub(crate) version: Version,
     pub(crate) nodes: Vec<NodeId>,
-    /// Whether the demands of the spec keep it off the nodes of all other offers.
-    pub(crate) is_exclusive: bool,
 }
 
 /// Gets the name of a service and the version that stands for its declarations, and returns the newest offer first.
@@ -44,7 +42,7 @@ pub(crate) async fn offers(node: Node, service: &str, version: &Version) -> Vec<
     }
     let members = node.members().into_iter().filter(|it| it.is_available() && version.fits(it));
     let nodes = members.map(|member| member.node).collect();
-    vec![Offer { version: version.clone(), nodes, is_exclusive: true }]
+    vec![Offer { version: version.clone(), nodes }]
 }
 
 /// Returns if a start waits for room although a node has come with a further offer. The wait for a node that an autoscaler

@@ -114,14 +114,10 @@ async fn place<M: Protocol>(
     offers: &[Offer],
 ) -> Result<ActorRef<M>, StartError> {
     let mut attempts = VecDeque::new();
-    for offer in offers.iter().filter(|offer| offers.len() > 1 || !offer.is_exclusive) {
-        match offer.is_exclusive {
-            true => attempts.push_back((offer, Attempt::Anywhere)),
-            false => attempts.extend(on_each_node(offer)),
-        }
+    if offers.len() > 1 {
+        attempts.extend(offers.iter().map(|offer| (offer, Attempt::Anywhere)));
     }
-    let newest = offers.iter().find(|offer| offer.is_exclusive);
-    attempts.extend(newest.map(|offer| (offer, Attempt::Patient)));
+    attempts.extend(offers.first().map(|newest| (newest, Attempt::Patient)));
     let mut error = StartError::NoRoom("no node that stays has declared the service".into());
     while let Some((offer, attempt)) = attempts.pop_front() {
         if matches!((attempt, &error), (Attempt::Patient, StartError::Failed(_))) {

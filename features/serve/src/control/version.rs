@@ -149,7 +149,7 @@ impl Version {
             id: if self.is_declared() { DECLARED_ID } else { fastrand::u64(..) },
             kind: seed.kind().to_owned(),
             encoded_by: carrier.node(),
-            args: extension::args_for_all(node, args.head),
+            args: args.head,
             settings: self.settings().clone(),
         })
     }

@@ -26,11 +26,7 @@ struct Marks(Mutex<HashMap<String, UnixListener>>);
 pub(super) async fn claim(node: &Node, listen: &str) -> Result<(), Fault> {
     let ((host, port), Some(own)) = (host_and_port(listen), node.id()) else { return Ok(()) };
     let mark = |member: NodeId| sockets::listen(&format!("mobula-port-{port}-{}", member.key));
-    // The nodes of release 0.4.0 leave no marks.
-    let may_listen = |member| {
-        extension::is_of_previous_release(node, member)
-            || mark(member).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
-    };
+    let may_listen = |member| mark(member).is_err_and(|it| it.kind() == io::ErrorKind::AddrInUse);
     let is_used = TcpStream::connect(format!("{host}:{port}")).await.is_ok();
     if is_used && !node.members().iter().any(|member| may_listen(member.node)) {
         let cause = "another program or cluster listens there";

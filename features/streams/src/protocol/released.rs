@@ -1,4 +1,4 @@
-//! The form in which nodes of 0.4.0 send and read the status of a stream.
+//! The form in which the status of a stream travels between nodes. Those of 0.5.0 read no other.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The part of a node that has its declarations.
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{Fault, Reply, protocol};
+use mobula_actors::{Fault, protocol};
 use mobula_command::declared::{ALL_SERVICES, version_label};
 use mobula_net::Verb;
 use mobula_node::check::{Description, Effect, Finding};
@@ -9,20 +9,19 @@ use mobula_node::{Extension, NodeBuilder, WeakNode};
 use serde::{Deserialize, Serialize};
 
 use super::actor::DeclaredActor;
-use super::{Declaration, Fingerprint, handing_over};
+use super::{Declaration, handing_over};
 
 /// A node has only 32 labels, so more services than this share one version.
 const OWN_VERSIONS_MAX: usize = 6;
 
 struct Declarations {
-    services: Vec<(Declaration, Fingerprint)>,
+    services: Vec<Declaration>,
     actors: Vec<DeclaredActor>,
 }
 
-/// A node of 0.4.0 asks what this one declares for a service, and what has been applied.
 #[derive(Serialize, Deserialize)]
-struct Ask(String, Reply<Option<(Fingerprint, Option<Fingerprint>)>>);
-protocol!(Ask = "mobula.declared/1", cold);
+struct NoMessage;
+protocol!(NoMessage = "mobula.declared/1", cold);
 
 /// Makes a node run these services and actors.
 pub(in crate::command) fn add(
@@ -33,43 +32,37 @@ pub(in crate::command) fn add(
     if services.is_empty() && actors.is_empty() {
         return builder;
     }
-    let services = Vec::from_iter(services.iter().map(|it| (it.clone(), it.fingerprint())));
-    let version = |of: &[(Declaration, Fingerprint)]| {
-        let fingerprints =
-            serde_json::Value::from_iter(of.iter().map(|it| serde_json::json!(it.1)));
+    let version = |of: &[Declaration]| {
+        let fingerprints = of.iter().map(|it| serde_json::json!(it.fingerprint()));
+        let fingerprints = serde_json::Value::from_iter(fingerprints);
         blake3::hash(fingerprints.to_string().as_bytes()).to_hex()[..12].to_owned()
     };
-    let mut labels = Vec::from_iter(services.iter().map(|(service, _)| service.label()));
+    let mut labels = Vec::from_iter(services.iter().map(Declaration::label));
     if services.len() <= OWN_VERSIONS_MAX {
-        labels.extend(services.chunks(1).map(|one| version_label(&one[0].0.name, &version(one))));
+        labels.extend(services.chunks(1).map(|one| version_label(&one[0].name, &version(one))));
     } else {
-        labels.push(version_label(ALL_SERVICES, &version(&services)));
+        labels.push(version_label(ALL_SERVICES, &version(services)));
     }
     labels.extend(actors.iter().map(DeclaredActor::label));
     let builder = labels.into_iter().fold(builder, NodeBuilder::label);
-    builder.with(Declarations { services, actors: actors.to_vec() })
+    builder.with(Declarations { services: services.to_vec(), actors: actors.to_vec() })
 }
 
 impl Extension for Declarations {
-    type Msg = Ask;
+    type Msg = NoMessage;
     type Status = ();
 
-    fn right(_: &Ask) -> Option<Verb> {
+    fn right(_: &NoMessage) -> Option<Verb> {
         None
     }
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
         let Some(node) = node.upgrade() else { return Ok(()) };
         self.actors.iter().try_for_each(|actor| handing_over::start_actor(&node, actor.clone()))?;
-        self.services
-            .iter()
-            .try_for_each(|(service, _)| handing_over::start(&node, service.clone()))
+        self.services.iter().try_for_each(|service| handing_over::start(&node, service.clone()))
     }
 
-    async fn handle(&self, _: NodeId, Ask(name, reply): Ask) {
-        let found = self.services.iter().find(|(service, _)| service.name == name);
-        reply.send(found.map(|(_, own)| (own.clone(), Some(own.clone()))));
-    }
+    async fn handle(&self, _: NodeId, _: NoMessage) {}
 
     async fn status(&self) {}
 

@@ -18,7 +18,7 @@ use mobula_command::Needs;
 use mobula_command::declared::service_label;
 use mobula_node::NodeConfig;
 use mobula_node::check::Rehearsal;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::process::Command;
 
 use super::words::{parsed, values_of, without};
@@ -48,9 +48,9 @@ pub(super) struct Declaration {
     pub(super) port: u16,
 }
 
-/// What tells one version of a declaration from another. Nodes of 0.4.0 compare its parts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Fingerprint {
+/// What tells one version of a declaration from another. The version is the hash of its JSON, as in 0.5.0.
+#[derive(Serialize)]
+struct Fingerprint {
     /// The flags that are not among the other fields.
     settings: [u8; 32],
     /// Where a node reaches its own listener.

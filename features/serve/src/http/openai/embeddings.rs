@@ -105,7 +105,7 @@ impl Embeddings {
     pub fn new(vectors: impl IntoIterator<Item: AsRef<[f32]>>) -> Self {
         let bytes = |vector: &[f32]| Vec::from_iter(vector.iter().flat_map(|it| it.to_le_bytes()));
         let mut vectors = Vec::from_iter(vectors.into_iter().map(|vector| bytes(vector.as_ref())));
-        // The nodes of release 0.4.0 understand only separate vectors.
+        // The vectors are joined if one message cannot have so many payloads.
         let vector_bytes = vectors.get(PAYLOADS_PER_MESSAGE_MAX).map(Vec::len);
         let vector_bytes = vector_bytes
             .filter(|&length| length > 0 && vectors.iter().all(|it| it.len() == length));

@@ -41,7 +41,7 @@ const MODEL_PATHS: [&str; 5] =
 /// How often a long connection looks whether its replica is to stop.
 const RETIREMENT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A larger body travels as an object, which the nodes of release 0.4.0 need.
+/// A larger body travels as an object.
 const INLINE_BYTES_MAX: usize = 512 << 10;
 
 type Pieces = ServiceStream<ProxyMsg, Piece>;

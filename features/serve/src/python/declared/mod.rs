@@ -59,13 +59,12 @@ pub(super) struct DeclaredService {
     is_closing: AtomicBool,
 }
 
-/// A part of the status of a controller. One of 0.4.0 lacks the last field.
+/// A part of the status of a controller.
 #[derive(Deserialize)]
 struct ControllerStatus {
     range: (usize, usize),
     version: Option<u64>,
     canary: Option<IgnoredAny>,
-    #[serde(default)]
     is_declared: bool,
 }
 

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::NodeId;
 use mobula_command::declared::{service_label, version_of};
-use mobula_node::{Member, Node, extension};
+use mobula_node::{Member, Node};
 
 use crate::control::declarers::Offer;
 use crate::control::version::Version;
@@ -27,17 +27,7 @@ pub(in crate::python) fn ask_all(
         members.retain(|member| member.is_available() && member.labels.contains(&label));
         let versions = by_version(&members, &service);
         let offers = versions.iter().map(|(_, nodes)| offer_of(&node, &service, &shared, nodes));
-        let mut offers = Vec::from_iter(join_all(offers).await.into_iter().flatten());
-        // Nodes of 0.4.0 have no spec of their own, and load their files with the arguments that they were sent.
-        let nodes = members.iter().map(|member| member.node);
-        let nodes =
-            Vec::from_iter(nodes.filter(|it| extension::is_of_previous_release(&node, *it)));
-        offers.extend((!nodes.is_empty()).then_some(Offer {
-            version: shared,
-            nodes,
-            is_exclusive: false,
-        }));
-        offers
+        join_all(offers).await.into_iter().flatten().collect()
     })
 }
 
@@ -84,7 +74,7 @@ async fn offer_of(
         // This node starts the spec with its own rights (SB-1).
         let sender = Some(other).filter(|other| Some(*other) != node.id());
         if spec.kind == shared.kind() && spec.may_be_started_by(sender, &node.downgrade()) {
-            return Some(Offer { version: spec.version(), nodes, is_exclusive: true });
+            return Some(Offer { version: spec.version(), nodes });
         }
     }
     None

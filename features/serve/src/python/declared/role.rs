@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use mobula_actors::Fault;
 use mobula_actors::id::NodeId;
-use mobula_command::declared::{service_label, version_of};
+use mobula_command::declared::version_of;
 use mobula_node::roles::{Duty, Role, RoleError, Roles};
-use mobula_node::{Member, Node, Standing, WeakNode, extension};
+use mobula_node::{Member, Node, WeakNode};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -63,7 +63,7 @@ impl Duty for DeclarationDuty {
     }
 }
 
-/// Brings the role to this node, and returns when its work is done or has to wait for a rollout.
+/// Brings the role to this node, and returns when its work is done.
 pub(super) async fn take(service: &DeclaredService) {
     let name = &service.plan.name;
     let roles = service.node.upgrade().and_then(|node| node.extension::<Roles<DeclarationDuty>>());
@@ -77,10 +77,8 @@ pub(super) async fn take(service: &DeclaredService) {
         sleep(BACKOFF.pause(0)).await;
     }
     while roles.get(name).is_some_and(|role| role.is_held() && !is_applied(&role, service))
-        && let Some(node) = service.node.upgrade()
-        && !has_previous_release(&node, name).await
+        && service.node.upgrade().is_some()
     {
-        drop(node);
         sleep(SCALING_INTERVAL).await;
     }
 }
@@ -89,7 +87,7 @@ pub(super) async fn take(service: &DeclaredService) {
 async fn apply(node: &Node, role: &Role<DeclarationDuty>) -> Result<(), Fault> {
     let name = role.name();
     let Some(service) = ServiceKeeper::declared_on(node, name) else { return Ok(()) };
-    if nodes::controller_of(node, name).await.is_none() || has_previous_release(node, name).await {
+    if nodes::controller_of(node, name).await.is_none() {
         return Ok(());
     }
     let (before, version) = (role.read(Clone::clone).flatten(), service.version.clone());
@@ -129,15 +127,4 @@ async fn apply(node: &Node, role: &Role<DeclarationDuty>) -> Result<(), Fault> {
 fn is_applied(role: &Role<DeclarationDuty>, service: &DeclaredService) -> bool {
     let has_version = |applied: &Applied| applied.version == service.version;
     role.read(|applied| applied.as_ref().is_some_and(has_version)).unwrap_or_default()
-}
-
-/// Nodes of 0.4.0 apply a declaration by themselves, and do not know the order for that.
-async fn has_previous_release(node: &Node, service: &str) -> bool {
-    let (label, controller) = (service_label(service), nodes::controller_of(node, service).await);
-    let declarers = node
-        .members()
-        .into_iter()
-        .filter(|member| member.standing != Standing::Gone && member.labels.contains(&label));
-    let mut involved = declarers.map(|member| member.node).chain(controller);
-    involved.any(|other| extension::is_of_previous_release(node, other))
 }

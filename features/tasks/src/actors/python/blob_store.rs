@@ -11,15 +11,12 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use mobula_actors::SpawnBoxed;
 use mobula_actors::id::Epoch;
 use mobula_resources::store::{ObjectRef, Secret};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Handle;
 
 use super::address::Address;
-use super::previous_release;
 use crate::error::TaskError;
 use crate::owner::Owner;
 use crate::value::{Data, Value};
@@ -69,22 +66,10 @@ impl BlobStore {
     }
 
     /// Replaces the files of an actor.
-    pub(super) async fn fill(
-        self: &Arc<Self>,
-        owner: &Owner,
-        contents: Contents,
-    ) -> Result<(), TaskError> {
-        let Contents { secret, address, epoch, files: wanted } = contents;
+    pub(super) async fn fill(&self, owner: &Owner, contents: Contents) -> Result<(), TaskError> {
+        let Contents { secret, epoch, files: wanted, .. } = contents;
         let files = copy_missing(owner, wanted, |digest| self.get(&secret, digest)).await?;
-        // Only a node of 0.4.0 sends the files of a detached actor here. An attached actor whose entry
-        // is missing has ended, and is refused below.
-        if let Some(address) = address.filter(|_| !self.0.lock().contains_key(&secret)) {
-            Handle::current().spawn_boxed(previous_release::keep(
-                self.open(secret),
-                address,
-                owner.node.clone(),
-            ));
-        }
+        // An actor whose entry is missing has ended.
         match self.0.lock().get_mut(&secret).filter(|entry| entry.epoch <= epoch) {
             Some(entry) => *entry = ActorFiles { epoch, files },
             None => return Err(replaced()),

@@ -135,7 +135,7 @@ impl Writer {
         mut states: watch::Receiver<(u64, Value)>,
         report: mpsc::UnboundedSender<(u64, Result<(), TaskError>)>,
     ) {
-        // The files may have been stored by a node of 0.4.0, and then have no role yet.
+        // A node of 0.5.0 can hold files that it has got from an older node, and these have no role yet.
         if !self.copies.permanent.is_empty()
             && let Err(error) = self.copies.store(self.state_file.as_slice()).await
         {

@@ -13,7 +13,6 @@ use super::address::Address;
 use super::blob_store::{Contents, Digest, File, copy_here};
 use super::kind::keeps_actors;
 use super::lasting_files::{self, roles_of};
-use super::previous_release;
 use super::service::{ActorService, ActorServiceMsg};
 use crate::error::TaskError;
 use crate::host::digest;
@@ -67,7 +66,6 @@ impl Copies {
                     files,
                 };
                 lasting_files::store(&*roles_of(node)?, &contents).await?;
-                previous_release::share(node, &contents).await;
             }
         }
         Ok(())
@@ -119,11 +117,7 @@ impl Copies {
 }
 
 /// Replaces the files in the blob store of a node. Returns false if that did not answer.
-pub(super) async fn fill(
-    here: &WeakNode,
-    node: NodeId,
-    contents: &Contents,
-) -> Result<bool, TaskError> {
+async fn fill(here: &WeakNode, node: NodeId, contents: &Contents) -> Result<bool, TaskError> {
     let filled =
         service_on(here, node)?.call(|reply| ActorServiceMsg::Fill(contents.clone(), reply));
     match filled.timeout(READ_TIMEOUT).await {

@@ -26,7 +26,6 @@ pub(crate) mod keyed;
 mod kind;
 pub(crate) mod lasting_files;
 pub(crate) mod monitor;
-mod previous_release;
 mod run;
 pub(crate) mod service;
 pub(crate) mod starting;

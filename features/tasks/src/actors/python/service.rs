@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{Reply, SpawnBoxed, protocol};
@@ -17,7 +16,6 @@ use tokio::sync::{OnceCell, SetOnce};
 use super::address::Address;
 use super::blob_store::{BlobStore, Contents, Digest};
 use super::lasting_files::{self, roles_of};
-use super::previous_release;
 use crate::error::TaskError;
 use crate::host::Host;
 use crate::owner::Owner;
@@ -96,10 +94,6 @@ impl Extension for ActorService {
                 reply.send(self.handles.lock().get(&actor).cloned());
             }
         }
-    }
-
-    async fn drain(&self, _: Duration) {
-        previous_release::share_all(&self.owner().await.node).await;
     }
 
     async fn status(&self) {}
