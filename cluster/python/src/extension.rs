@@ -47,7 +47,7 @@ pub struct PythonMsg;
 protocol!(PythonMsg = "mobula.python/1", cold);
 
 impl Python {
-    /// The label of the nodes that have this service. Older ones would ignore an environment.
+    /// The label of the nodes that have this service.
     pub const LABEL: &str = "mobula.python";
 
     /// Adds the service to a node. `interpreter` must be able to import the package `mobula`.

@@ -2,7 +2,7 @@
 //!
 //! The attempts that a caller sends one after the other form a *line*, and share the lower half of their
 //! ids. Once an attempt lacks an input, its actor returns the rest of that line. The caller then sends
-//! those calls again in a new line. Earlier releases count their ids, so each of their lines has one attempt.
+//! those calls again in a new line.
 
 use std::collections::BTreeSet;
 

@@ -113,7 +113,6 @@ class Channel:
         self.listener.setblocking(False)
         self.listener.bind(address)
         self.listener.listen(1)
-        # The worker of an earlier release takes this for the end of an unknown stream, and answers at once.
         data = pickle.dumps(((None, Mode.OFFER, None, call.name, session.depth), (address,), {}, ()), 4)
         self.request.when_settled(self.close)
         number = session.expect(self.request).number
