@@ -35,18 +35,14 @@ else:
 
     def annotations_of(owner: Any) -> dict[str, Any]:
         with suppress(Exception):
-            return owner.__annotations__
+            return getattr(owner, "__annotations__", {})
         return evaluate_annotations(owner)
 
     def evaluate_annotations(owner: Any) -> dict[str, Any]:
         """Unlike `__annotations__`, this leaves no cache in a class, which would change its digest."""
-        if getattr(owner, "__annotate__", None) is None:
-            return {}
         read = partial(call_annotate_function, owner.__annotate__, owner=owner)
-        with suppress(Exception):
-            return read(Format.VALUE)
-        texts = read(Format.STRING)
-        return {name: _value_or_text(it, texts[name]) for name, it in read(Format.FORWARDREF).items()}
+        values, texts = read(Format.FORWARDREF), read(Format.STRING)
+        return {name: _value_or_text(it, texts[name]) for name, it in values.items()}
 
 
 def holds_globals(value: Any) -> bool:

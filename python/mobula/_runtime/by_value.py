@@ -6,31 +6,31 @@ import sys
 from functools import partial
 from io import BytesIO
 from types import FunctionType
-from typing import Any, ForwardRef
+from typing import Any, ForwardRef, TypeVar
 
 import cloudpickle
 
 if sys.version_info < (3, 14):
     Pickler = cloudpickle.Pickler
 else:
-    from annotationlib import Format
+    from typing import is_typeddict
+
+    from annotationlib import Format, get_annotations
 
     from .annotations import annotations_of, evaluate_annotations, holds_globals
 
-    class Pickler(cloudpickle.Pickler):
+    class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         def reducer_override(self, value: Any) -> Any:
+            if type(value) is FunctionType:
+                return self._reduce_function(value)
+            if isinstance(value, type):
+                return self._reduce_class(value)
             if holds_globals(value):
                 text = value.evaluate(format=Format.STRING)
                 return partial(ForwardRef, is_class=value.__forward_is_class__), (text,)
-            if type(value) is FunctionType:
-                return self._reduce_function(value)
-            reduced = super().reducer_override(value)
-            if isinstance(value, type) and reduced is not NotImplemented and len(reduced) > 2:
-                members, _ = reduced[2]
-                # cloudpickle sends the annotations of a class only if something has read them before.
-                if value.__annotate__ and "__annotations_cache__" not in members:
-                    members["__annotations_cache__"] = evaluate_annotations(value)
-            return reduced
+            if type(value) is TypeVar and not _has_known_bounds(value):
+                return TypeVar, (value.__name__,)
+            return super().reducer_override(value)
 
         def _reduce_function(self, function: FunctionType) -> Any:
             # A wrapper of a class has this as an attribute. It holds the namespace of that class.
@@ -41,12 +41,32 @@ else:
             except Exception:
                 return super().reducer_override(_with_readable_annotations(function))
 
+        def _reduce_class(self, cls: Any) -> Any:
+            """cloudpickle would drop annotations that nothing has read yet."""
+            reduced = super().reducer_override(cls)
+            is_by_value = reduced is not NotImplemented and len(reduced) > 2
+            if is_by_value and cls.__annotate__ and "__annotations_cache__" not in vars(cls):
+                members, _ = reduced[2]
+                # The types of a record are part of it. Other classes may name what cannot be pickled.
+                if is_typeddict(cls) or issubclass(cls, tuple):
+                    members["__annotations_cache__"] = evaluate_annotations(cls)
+                else:
+                    members["__annotations_cache__"] = get_annotations(cls, format=Format.STRING)
+            return reduced
+
     def _with_readable_annotations(function: FunctionType) -> FunctionType:
         copy = FunctionType(function.__code__, function.__globals__, closure=function.__closure__)
         for name in "__name__", "__qualname__", "__module__", "__doc__", "__defaults__", "__kwdefaults__":
             setattr(copy, name, getattr(function, name))
         copy.__dict__, copy.__annotations__ = function.__dict__, annotations_of(function)
         return copy
+
+    def _has_known_bounds(variable: TypeVar) -> bool:
+        try:
+            _ = variable.__bound__, variable.__constraints__
+        except Exception:
+            return False
+        return True
 
 
 def dumps(obj: Any, protocol: int | None = None, buffer_callback: Any = None) -> bytes:

@@ -88,6 +88,21 @@ class Programs(TestCase):
             "(-1,)",
         )
 
+    def test_a_class_keeps_its_annotations_without_sending_what_they_name(self):
+        source = """
+            import threading
+
+            class Client:
+                lock = threading.Lock()
+
+            class Settings:
+                client: Client
+                limit: Decimal
+
+            print(mobula.get(mobula.task(lambda: Settings.__annotations__).remote()))
+        """
+        self.check(source, "{'client': 'Client', 'limit': 'Decimal'}")
+
     def test_actors_and_keyed_actors_keep_their_state(self):
         source = """
             @dataclass
@@ -98,7 +113,7 @@ class Programs(TestCase):
             class Till(abc.ABC):
                 entries: list[Decimal]
 
-                def __init__(self, first: Decimal = 0):
+                def __init__(self, key: str, first: Decimal = 0):
                     self.entries = [Entry(first)]
 
                 @mobula.stored
@@ -108,9 +123,9 @@ class Programs(TestCase):
 
             @mobula.task
             def open_till(amount: Decimal) -> Decimal:
-                return mobula.get(Till.remote(amount).add.remote(1))
+                return mobula.get(Till.remote("", amount).add.remote(1))
 
-            till = Till.remote(1)
+            till = Till.remote("", 1)
             mobula.get(till.add.remote(2))
             mobula.kill(till, restart=True)
             print(mobula.get([till.add.remote(4), Till.keyed("anna").add.remote(5), open_till.remote(8)]))
@@ -183,7 +198,7 @@ class Programs(TestCase):
                 async def _sum(self, amounts: list[Decimal]) -> list[Decimal]:
                     return [it + self.fee for it in amounts]
 
-            with mobula.serve(Shop, args=[1], listen=0) as shop:
+            with mobula.serving.start(Shop, args=[1], listen=0) as shop:
                 for body in {"count": 2}, {"count": "many"}, {"count": 2, "tip": "much"}:
                     try:
                         data = json.dumps({"prices": [3, 4], **body}).encode()
@@ -301,6 +316,8 @@ class Programs(TestCase):
     @skips.unless_installed("pydantic_ai")
     def test_an_agent_has_such_dependencies(self):
         source = """
+            os.environ["PYDANTIC_AI_NO_BANNER"] = "1"
+
             from mobula.agents.pydantic_ai import MobulaDurability
             from pydantic_ai import Agent, RunContext
 
