@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from typing import Any, Callable, Generic, NamedTuple, TypeVar
 
@@ -133,9 +134,11 @@ class Reader(Generic[T]):
         return self._pop()
 
     def _is_ready(self) -> bool:
-        while self._on_missed is not None and self._items and isinstance(missed := self._items[0], Missed):
+        while self._items and isinstance(missed := self._items[0], Missed):
+            if self._on_missed is None and missed.messages is not None:
+                break
             self._items.popleft()
-            self._on_missed(missed)
+            (self._on_missed or _warn)(missed)
         return self._has_ended or bool(self._items)
 
     def _ask(self) -> Handle:
@@ -155,3 +158,7 @@ class Reader(Generic[T]):
         if isinstance(item, Missed):
             raise TopicError(f"{item.reason}; pass `on_missed` to be told without an exception")
         return self._make(*item)
+
+
+def _warn(missed: Missed) -> None:
+    logging.getLogger("mobula.actors").warning("in a topic, %s; pass `on_missed` to react", missed.reason)

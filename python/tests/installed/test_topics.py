@@ -92,6 +92,15 @@ class OneNode(WithNode):
             got = len(list(iter(lambda: lines.get(PATIENCE_S), "last")))
         self.assertEqual((got + sum(it.messages for it in missed), len(missed)), (25, 1))
 
+    def test_a_known_gap_raises_an_error_after_which_the_reader_goes_on(self):
+        topic = mobula.topic("gap")
+        with topic.stream(slow="skip") as lines:
+            for message in [*[bytes(400_000)] * 25, "last"]:
+                topic.publish(message, timeout=PATIENCE_S)
+            rest = iter(lambda: lines.get(PATIENCE_S), "last")
+            self.assertRaisesRegex(mobula.TopicError, "messages were skipped", list, rest)
+            self.assertEqual(set(rest) - {bytes(400_000)}, set())
+
     def test_mistakes_are_explained(self):
         topic = mobula.topic("mistakes")
         for error, text, act in [
@@ -135,6 +144,32 @@ class OneNode(WithNode):
 
 
 class Cluster(Nodes):
+    def test_the_death_of_a_former_publisher_is_a_warning_unless_the_reader_asks_to_be_told(self):
+        @mobula.task
+        def announce(topic):
+            topic.publish("first")
+            topic.flush()
+
+        for name in "ab":
+            self.start(name)
+        self.join()
+        topic, missed = mobula.topic("alerts"), []
+        with topic.stream() as lines, topic.stream(on_missed=missed.append) as told:
+            get(announce.options(labels="b").remote(topic))
+            self.assertEqual([lines.get(PATIENCE_S), told.get(PATIENCE_S)], ["first"] * 2)
+            self.end(list(self.nodes)[1], SIGKILL)
+
+            def is_told():
+                self.assertRaises(mobula.GetTimeoutError, told.get, 0)
+                return missed
+
+            eventually(is_told)
+            topic.publish("second")
+            with self.assertLogs("mobula.actors", "WARNING") as logged:
+                self.assertEqual([lines.get(PATIENCE_S), told.get(PATIENCE_S)], ["second"] * 2)
+        self.assertEqual(([it.messages for it in missed], len(logged.output)), ([None], 1))
+        self.assertIn("may have been lost", logged.output[0])
+
     def test_an_actor_misses_nothing_in_a_drain_and_is_told_after_the_death_of_its_node(self):
         for name in "abc":
             self.start(name)
