@@ -7,11 +7,12 @@ import os
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 from . import ROOT
-from .tiers import Target, Tier
+from .tiers import SET_FEATURES, Target, Tier
 
 #: Cargo calls this in place of each test program, with a file and the program as its arguments.
 RECORDER = """
@@ -38,26 +39,34 @@ def use_lean_builds() -> None:
         os.environ.setdefault("OPENSSL_NO_VENDOR", "1")
 
 
-def build(tier: Tier) -> list[Program]:
+def build(tier: Tier, root: Path = ROOT) -> list[Program]:
     """Compiles the tests of a tier. Raises `CalledProcessError` if that fails."""
-    packages = json.loads(output("metadata", "--no-deps", "--format-version=1"))["packages"]
+    packages = json.loads(output("metadata", "--no-deps", "--format-version=1", root=root))["packages"]
     names = {package["id"]: package["name"] for package in packages}
     tested = [target_of(it["name"], target) for it in packages for target in it["targets"] if target["test"]]
-    command = ["test", "--locked", *tier.flags, *selection(list(filter(tier.has_target, tested)))]
-    targets = {}
-    for line in output(*command, "--no-run", "--message-format=json-render-diagnostics").splitlines():
-        message = json.loads(line)
-        if message.get("executable") and message["profile"]["test"]:
-            targets[message["executable"]] = target_of(names[message["package_id"]], message["target"])
+    programs = []
+    for selection in selections(tier, list(filter(tier.has_target, tested))):
+        command, targets = ["test", "--locked", *selection], {}
+        lines = output(*command, "--no-run", "--message-format=json-render-diagnostics", root=root)
+        for message in map(json.loads, lines.splitlines()):
+            if message.get("executable") and message["profile"]["test"]:
+                targets[message["executable"]] = target_of(names[message["package_id"]], message["target"])
+        programs += [Program(targets[path], path, *place) for path, *place in ways_to_start(command, root)]
     if tier.examples:
-        output("build", "--locked", *tier.flags, *(f"--example={name}" for name in tier.examples))
-    programs = [Program(targets[path], path, *place) for path, *place in ways_to_start(command)]
+        output("build", "--locked", *tier.flags, *(f"--example={name}" for name in tier.examples), root=root)
     return [program for program in programs if tier.has_target(program.target)]
 
 
-def selection(targets: list[Target]) -> list[str]:
-    flags = {"--lib" if target.kind == "lib" else f"--{target.kind}={target.name}" for target in targets}
-    return sorted(flags)
+def selections(tier: Tier, targets: list[Target]) -> Iterator[list[str]]:
+    """Yields the arguments of Cargo that select these targets.
+
+    `--lib` builds the unit tests of all selected packages, so it is used with as few packages as possible.
+    """
+    if named := [f"--{target.kind}={target.name}" for target in targets if target.kind != "lib"]:
+        yield [*tier.flags, *named]
+    if libraries := [target.package for target in targets if target.kind == "lib"]:
+        features = [flag for flag in tier.flags if "features" in flag]
+        yield [*(f"--package={package}" for package in [*SET_FEATURES, *libraries]), *features, "--lib"]
 
 
 def target_of(package: str, target: dict) -> Target:
@@ -65,14 +74,14 @@ def target_of(package: str, target: dict) -> Target:
     return Target(package, "lib" if kind.endswith("lib") else kind, target["name"])
 
 
-def ways_to_start(command: list[str]) -> list[list]:
+def ways_to_start(command: list[str], root: Path) -> list[list]:
     """Returns each program with the folder and the variables that Cargo would give it."""
     host = subprocess.check_output(["rustc", "--print", "host-tuple"], cwd=ROOT, text=True).strip()
     with tempfile.NamedTemporaryFile() as file:
         recorder = json.dumps([sys.executable, "-I", "-c", RECORDER, file.name])
-        output(*command, "--quiet", "--config", f"target.{host}.runner={recorder}")
+        output(*command, "--quiet", "--config", f"target.{host}.runner={recorder}", root=root)
         return [json.loads(line) for line in Path(file.name).read_text().splitlines()]
 
 
-def output(*arguments: str) -> str:
-    return subprocess.check_output(["cargo", *arguments], cwd=ROOT, text=True)
+def output(*arguments: str, root: Path = ROOT) -> str:
+    return subprocess.check_output(["cargo", *arguments], cwd=root, text=True)

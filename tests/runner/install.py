@@ -13,7 +13,7 @@ from pathlib import Path
 
 from . import ROOT, TARGET
 
-VENV = TARGET / "venv"
+VENV = Path(os.environ.get("MOBULA_TEST_VENV") or TARGET / "venv")
 PYTHON = VENV / "bin/python"
 
 
@@ -38,6 +38,15 @@ def install(requirements: str, program: Path) -> None:
     pip("install", *listed, *([] if "quick" in requirements else [wheel]))
     # Its version is the same as in the last run.
     pip("install", "--force-reinstall", "--no-deps", wheel)
+
+
+def install_libraries() -> None:
+    """Installs what the package and its tests depend on, but not the package itself."""
+    import tomllib  # The rest of the runner also works with Python 3.9, which lacks it.
+
+    create_environment()
+    project = tomllib.loads((ROOT / "python/pyproject.toml").read_text())["project"]
+    pip("install", "--requirement", ROOT / "python/tests/requirements.txt", *project["dependencies"])
 
 
 def build_wheel(program: Path) -> Path:

@@ -11,19 +11,19 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from . import ROOT, TARGET, cargo, skips
+from . import ROOT, TARGET, cache, cargo, skips
 from .install import PYTHON, VENV, create_environment, install
 from .jobs import Job, Queue, Result
-from .tiers import LONGEST, TIERS, Tier
+from .tiers import LONGEST, PYTHON_TESTS, TIERS, Tier
 
-#: Tests wait more than they compute.
-JOBS_PER_CORE = 2
+#: Two jobs share each core, since tests wait more than they compute.
+JOBS = 2 * min(os.cpu_count() or 1, 8)
 THREADS_PER_JOB = 2
 
 
 def main() -> int:
     arguments = parse_arguments()
-    tier = TIERS[arguments.tier]
+    tier = TIERS[arguments.tier].only(arguments.only) if arguments.only else TIERS[arguments.tier]
     sys.stdout.reconfigure(line_buffering=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     cargo.use_lean_builds()
@@ -54,9 +54,10 @@ def parse_arguments() -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("tier", nargs="?", default="quick", choices=TIERS, help="by default quick")
-    parser.add_argument("--only", metavar="TEXT", default="", help="run only jobs with this in their name")
-    jobs = JOBS_PER_CORE * min(os.cpu_count() or 1, 8)
-    parser.add_argument("--jobs", type=int, default=jobs, help=f"jobs at a time, by default {jobs}")
+    parser.add_argument(
+        "--only", metavar="TEXT", default="", help="build and run only jobs with this in their name"
+    )
+    parser.add_argument("--jobs", type=int, default=JOBS, help=f"jobs at a time, by default {JOBS}")
     instead = parser.add_mutually_exclusive_group()
     instead.add_argument("--no-run", action="store_true", help="only build and install")
     instead.add_argument("--skips", type=Path, metavar="LOG", help="only sum up the skips in a log")
@@ -66,7 +67,7 @@ def parse_arguments() -> argparse.Namespace:
 
 def run(tier: Tier, only: str, at_once: int) -> bool:
     began = time.monotonic()
-    jobs = sorted((job for job in jobs_of(tier, prepare(tier)) if only in job.name), key=urgency)
+    jobs = sorted(jobs_of(tier, prepare(tier)), key=urgency)
     if not jobs:
         sys.exit(f"FAILED: no job of this tier has {only!r} in its name")
     built = time.monotonic()
@@ -86,31 +87,37 @@ def run(tier: Tier, only: str, at_once: int) -> bool:
 def prepare(tier: Tier) -> list[cargo.Program]:
     """Installs Python's packages while Rust compiles."""
     if tier.requirements is None:
-        return cargo.build(tier)
+        return build(tier)
     # This takes seconds, and must not fail only after a build of many minutes.
     create_environment()
     with ThreadPoolExecutor() as pool:
         installed = pool.submit(install, tier.requirements, TARGET / "debug/mobula")
-        programs = cargo.build(tier)
+        programs = build(tier)
         installed.result()
     return programs
 
 
-def jobs_of(tier: Tier, programs: list[cargo.Program]) -> list[Job]:
+def build(tier: Tier) -> list[cargo.Program]:
+    cache.restore()
+    programs = cargo.build(tier)
+    cache.store()
+    return programs
+
+
+def jobs_of(tier: Tier, programs: list[cargo.Program], root: Path = ROOT) -> list[Job]:
     jobs, threads = [], f"--test-threads={THREADS_PER_JOB}"
     # The tests of pipelines and streams find their tools there.
     python = {"MOBULA_TEST_PYTHON": str(PYTHON), "PATH": f"{VENV / 'bin'}{os.pathsep}{os.environ['PATH']}"}
     for target, path, folder, variables in programs:
         variables = {**variables, **python}
-        if target == ("mobula", "test", "python"):
+        if target == PYTHON_TESTS:
             for name in filter(tier.has_python_test, tests_in(path, variables)):
                 jobs.append(Job(f"python {name}", [path, "--exact", name], folder, variables))
         else:
-            name = target.package if target.kind == "lib" else " ".join(target)
-            jobs.append(Job(name, [path, threads], folder, variables))
+            jobs.append(Job(target.job, [path, threads], folder, variables))
     if tier.has_doc_tests:
         command = ["cargo", "test", "--locked", *tier.flags, "--doc", "--", threads]
-        jobs.append(Job("documentation", command, str(ROOT), {**os.environ, **python}))
+        jobs.append(Job("documentation", command, str(root), {**os.environ, **python}))
     return jobs
 
 

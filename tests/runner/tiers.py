@@ -8,9 +8,13 @@ is a selection from `features`, and `sql` runs some of that tier again, with Dat
 
 from __future__ import annotations
 
+import re
 import sys
-from dataclasses import dataclass
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
 from typing import Callable, NamedTuple
+
+from . import ROOT
 
 
 class Target(NamedTuple):
@@ -20,6 +24,15 @@ class Target(NamedTuple):
     #: `lib`, `bin`, `test` or `example`.
     kind: str
     name: str
+
+    @property
+    def job(self) -> str:
+        """The name of the job that runs it."""
+        return self.package if self.kind == "lib" else " ".join(self)
+
+
+#: It runs each Python module as one test, and each of its tests is a job.
+PYTHON_TESTS = Target("mobula", "test", "python")
 
 
 @dataclass(frozen=True)
@@ -36,6 +49,19 @@ class Tier:
     has_doc_tests: bool = False
     #: The examples that the manual and the later steps of `.ci/run` run as programs.
     examples: tuple[str, ...] = ()
+
+    def only(self, text: str) -> Tier:
+        """Returns the part of this tier whose jobs have the text in their names."""
+        python = [name for name in python_tests() if self.has_python_test(name) and text in f"python {name}"]
+        return replace(
+            self,
+            has_target=lambda it: (
+                self.has_target(it) and (bool(python) if it == PYTHON_TESTS else text in it.job)
+            ),
+            has_python_test=lambda name: self.has_python_test(name) and text in f"python {name}",
+            has_doc_tests=self.has_doc_tests and text in "documentation",
+            examples=self.examples if "features::test_manual" in python else (),
+        )
 
 
 CORE = [
@@ -71,6 +97,17 @@ if sys.platform == "linux":
     QUICK_FEATURES.append("simulation")
 #: Beyond the wheel, there are the features that only Rust programs use.
 OTHER_FEATURES = "images otlp profiling s3 schedules websockets wheel".split()
+#: With these packages selected, every library has the same features as with all of them.
+SET_FEATURES = ["mobula", "mobula-fraud", "mobula-net", "mobula-platform", "test-support"]
+
+
+def python_tests() -> Iterator[str]:
+    """Yields the names of the tests of `tests/python.rs` from its source, so that it need not be built."""
+    _, *modules = re.split(r"mod (\w+) \{", (ROOT / "tests/python.rs").read_text())
+    files = [(file.stem, file.read_text()) for file in ROOT.glob("tests/python/*.rs")]
+    for module, source in [*zip(modules[::2], modules[1::2]), *files]:
+        for name in re.findall(r"\btest_\w+|(?<=fn )\w+", source):
+            yield f"{module}::{name}"
 
 
 def is_quick(target: Target) -> bool:
@@ -137,21 +174,29 @@ TIERS = {
     "agents": Tier(
         "MCP, and the adapters for LangGraph, Pydantic AI and OpenAI's Agents SDK",
         ALL_BUT_SQL,
-        lambda target: target == ("mobula", "test", "python"),
+        lambda target: target == PYTHON_TESTS,
         is_agents_python_test,
         "requirements.txt",
     ),
     "training": Tier(
         "training, sweeps, Ray's Data, Train and Tune, and the back ends for joblib and Dask",
         ALL_BUT_SQL,
-        lambda target: target == ("mobula", "test", "python"),
+        lambda target: target == PYTHON_TESTS,
         is_training_python_test,
         "requirements.txt",
+    ),
+    "python": Tier(
+        "the Python modules of the tiers quick, features and training",
+        ALL_BUT_SQL,
+        lambda target: target == PYTHON_TESTS,
+        lambda name: not name.endswith("::test_lakes"),
+        "requirements.txt",
+        examples=EXAMPLES,
     ),
     "sql": Tier(
         "pipelines with DataFusion compiled in, as the features `sql` and `full` have it",
         EVERYTHING,
-        lambda target: target.package == "mobula-data" or target == ("mobula", "test", "python"),
+        lambda target: target.package == "mobula-data" or target == PYTHON_TESTS,
         lambda name: name.endswith(("::test_data", "::test_lakes", "::test_sql")),
         "requirements.txt",
         has_doc_tests=True,
@@ -170,6 +215,7 @@ LONGEST = [
     "test durable",
     "test_agents_pydantic",
     "test cluster",
+    "test simulation",
     "test sim",
     "test_streams_nodes",
     "test_sql",
