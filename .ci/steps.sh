@@ -14,6 +14,11 @@ fi
 # The arguments of Cargo for all packages and features that do not depend on DataFusion.
 read -ra without_sql < <(cd tests && python3 -B -c 'from runner import tiers; print(*tiers.LINTED_WITHOUT_SQL)')
 
+# Takes the compiled libraries from the machine's cache with `restore`, and updates that cache with `store`.
+libraries() {
+    PYTHONPATH=tests python3 -B -m runner.cache "$1"
+}
+
 packages() {
     apt_install ffmpeg iproute2 nats-server openssh-server openssl pgbouncer postgresql python3-venv "$@"
 }
@@ -180,6 +185,15 @@ main_job() {
 python_actors() {
     pip_install cloudpickle pandas scikit-learn
     example digits --python "$target/venv/bin/python" --json
+}
+
+newest_python() {
+    has_micromamba newest_python "Python 3.15" || return 0
+    local -x MOBULA_TEST_VENV=$target/environments/newest
+    conda_install newest python=3.15
+    "$target/conda/newest/bin/python" -m venv "$MOBULA_TEST_VENV"
+    data_tools
+    tests/run python
 }
 
 # All Python is linted, and the types of what is no test are checked, but for a few old scripts.
@@ -423,7 +437,8 @@ inside() {
 
 # `tests/run` takes the same lock, since two pips must not change one environment.
 pip_install() {
-    flock "$target/venv" "$target/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@"
+    local venv=${MOBULA_TEST_VENV:-$target/venv}
+    flock "$venv" "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@"
 }
 
 # The text value of a field of a JSON object on one line.

@@ -1,53 +1,27 @@
 #!/usr/bin/env python3
 """Checks that this checkout's nodes form one cluster with the previous release, and refuse older nodes.
 
-It builds probe.rs and ledger.rs against both releases, with $CARGO if that is set. The releases come
-from the git history and are kept in the target folder. All nodes listen on loopback.
+It compiles probe.rs and ledger.rs against each version. All nodes listen on loopback.
 """
 
 from __future__ import annotations
 
 import argparse
 import itertools
-import json
-import os
-import re
-import shutil
 import subprocess
+import sys
 import tempfile
 import time
 from contextlib import ExitStack
 from pathlib import Path
 
-RELEASES = ["5317737", "9358b84", "b4abec05", "2063adca"]
-TOO_OLD, PREVIOUS = RELEASES[-2:]
-CHECKOUT = "checkout"
-PROBE = Path(__file__).resolve().with_name("probe.rs")
-ROOT = Path(__file__).resolve().parents[2]
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+sys.dont_write_bytecode = True
+
+from versions import CHECKOUT, PREVIOUS, TARGET, TOO_OLD, Version  # noqa: E402
+
+HERE = Path(__file__).resolve().parent
 PATIENCE_S = 60
 CHILDREN = 20
-# A probe is a user's program, so it needs none of the dev-dependencies of its version.
-PACKAGE = """\
-[package]
-name = "probe-{version}"
-edition = "2024"
-
-[[bin]]
-name = "probe-{version}"
-path = {probe}
-
-[[bin]]
-name = "probe-{version}-ledger"
-path = {ledger}
-
-[dependencies]
-mobula = {{ path = {mobula}, features = ["keyed"] }}
-bytes = {{ version = "1", default-features = false }}
-postcard = {{ version = "1", default-features = false, features = ["alloc"] }}
-serde = {{ version = "1", default-features = false }}
-tokio = {{ version = "1", features = ["io-std", "io-util", "macros", "rt-multi-thread"] }}
-"""
 
 
 class Node:
@@ -79,7 +53,7 @@ def main() -> None:
     parser.add_argument("--new", type=Path, help="a probe that was built against the checkout")
     args = parser.parse_args()
     releases = [] if args.old else [TOO_OLD, PREVIOUS]
-    probes = build([*releases, *([] if args.new else [CHECKOUT])])
+    probes = {it: build(Version(it)) for it in [*releases, *([] if args.new else [CHECKOUT])]}
     probes.update({name: path for name, path in [(PREVIOUS, args.old), (CHECKOUT, args.new)] if path})
     for first, other in itertools.permutations([PREVIOUS, CHECKOUT]):
         with ExitStack() as stack:
@@ -177,37 +151,14 @@ def check_ledger(probes: dict[str, Path], stack: ExitStack) -> None:
     print("ok: each account has all entries that it has answered, once and in order")
 
 
-def build(versions: list[str]) -> dict[str, Path]:
-    """Builds the probes in one workspace with the checkout's lock file, so that they share all libraries."""
-    if not versions:
-        return {}
-    workspace = TARGET / "upgrade" / "probes"
-    for version in versions:
-        mobula = ROOT if version == CHECKOUT else unpack(version)
-        paths = {"mobula": json.dumps(str(mobula)), "probe": json.dumps(str(PROBE))}
-        paths["ledger"] = json.dumps(str(PROBE.with_name("ledger.rs")))
-        (workspace / version).mkdir(parents=True, exist_ok=True)
-        (workspace / version / "Cargo.toml").write_text(PACKAGE.format(version=version, **paths))
-    members = f'[workspace]\nresolver = "3"\nmembers = {json.dumps(versions)}\n'
-    profiles = re.findall(r"(?ms)^\[profile\.dev.*?(?=^\[|\Z)", (ROOT / "Cargo.toml").read_text())
-    (workspace / "Cargo.toml").write_text("\n".join([members, *profiles]))
-    shutil.copy(ROOT / "Cargo.lock", workspace)
-    cargo = [os.environ.get("CARGO", "cargo"), "build", "--target-dir", str(TARGET)]
-    subprocess.run([*cargo, "--manifest-path", str(workspace / "Cargo.toml")], cwd=ROOT, check=True)
-    return {version: TARGET / "debug" / f"probe-{version}" for version in versions}
-
-
-def unpack(release: str) -> Path:
-    folder = TARGET / "upgrade" / release
-    folder.mkdir(parents=True, exist_ok=True)
-    archive = subprocess.check_output(["git", "archive", release], cwd=ROOT)
-    subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
-    # A lock file cannot hold two crates from folders with the same name and version.
-    manifest = folder / "Cargo.toml"
-    text = manifest.read_text()
-    own = re.findall(r'(?m)^version = "[^"]+"', text)[0]
-    manifest.write_text(text.replace(own, f'version = "0.0.{RELEASES.index(release) + 1}"'))
-    return folder
+def build(version: Version) -> Path:
+    """Returns the probe of a version. Its ledger lies beside it."""
+    probe = TARGET / "upgrade" / f"probe-{version.name}"
+    probe.parent.mkdir(parents=True, exist_ok=True)
+    for source, program in ("probe.rs", probe), ("ledger.rs", Path(f"{probe}-ledger")):
+        if (compiler := version.compile(HERE / source, program)).returncode:
+            raise SystemExit(f"FAILED: {source} does not compile with {version.name}\n{compiler.stderr}")
+    return probe
 
 
 if __name__ == "__main__":

@@ -34,9 +34,14 @@ class Excuse(NamedTuple):
         """The name of the page, or of the module of the test."""
         return self.test if self.test.endswith(".md") else self.test.partition(".")[0]
 
+    @property
+    def is_of_rust(self) -> bool:
+        """Such a test has the name `PROGRAM.MODULE::TEST`."""
+        return "::" in self.test
 
-def read_excuses(path: Path, files: Mapping[str, Container[str]]) -> list[Excuse]:
-    """Exits if an excuse is malformed, or names none of the modules and pages of its release."""
+
+def read_excuses(path: Path, files: Mapping[str, Container[str]] | None = None) -> list[Excuse]:
+    """Exits if an excuse is malformed, or names none of the given modules and pages of its release."""
     parser, excuses = ConfigParser(interpolation=None), []
     parser.read_string(path.read_text(encoding="utf-8"), path.name)
     for title in parser.sections():
@@ -47,7 +52,7 @@ def read_excuses(path: Path, files: Mapping[str, Container[str]]) -> list[Excuse
             if not (parts := re.fullmatch(r"([\d.]+)(?:/([\d.]+))? (\S+): (.+)", line)):
                 sys.exit(f"FAILED: {line!r} in {path.name} must have the form `RELEASE TEST: MESSAGE`")
             excuses.append(excuse := Excuse(*parts.groups("")))
-            if excuse.file not in files.get(excuse.release, ()):
+            if files and not excuse.is_of_rust and excuse.file not in files.get(excuse.release, ()):
                 sys.exit(f"FAILED: {excuse.release} has no {excuse.file}; remove its excuse from {path.name}")
     return excuses
 

@@ -1,6 +1,6 @@
 """Runs a module of tests or a page of a release, and writes the outcome of each test as JSON.
 
-`programs.py` starts it in the folder of the release, as `outcomes.py FILE REPORT BROKER`.
+`programs.py` starts it in the folder of the release, as `outcomes.py FILE REPORT BROKER [LEFT_OUT...]`.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -65,9 +66,18 @@ def start_broker(program: Path, stack: ExitStack) -> None:
         os.environ["MOBULA_TEST_BROKER"] = broker.stdout.readline().strip()
 
 
-def main(file: Path, report: Path, broker: Path) -> None:
+def without(tests: unittest.TestSuite, left_out: list[str]) -> unittest.TestSuite:
+    kept = (without(it, left_out) if isinstance(it, unittest.TestSuite) else it for it in tests)
+    return unittest.TestSuite(
+        it for it in kept if isinstance(it, unittest.TestSuite) or it.id() not in left_out
+    )
+
+
+def main(file: Path, report: Path, broker: Path, left_out: list[str]) -> None:
     # As with `python -m unittest`, the modules beside this file are not to be found.
     del sys.path[0]
+    # Tests interrupt themselves, and a shell makes a command in the background ignore that signal.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     tempfile.TemporaryDirectory = Folder
     result, failed = Recorder(), {}
     with ExitStack() as stack:
@@ -75,7 +85,7 @@ def main(file: Path, report: Path, broker: Path) -> None:
         tests = (
             Page(file)
             if file.suffix == ".md"
-            else unittest.TestLoader().discover(str(file.parent), file.name)
+            else without(unittest.TestLoader().discover(str(file.parent), file.name), left_out)
         )
         tests.run(result)
     for test, traceback in result.errors + result.failures:
@@ -87,4 +97,4 @@ def main(file: Path, report: Path, broker: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(*map(Path, sys.argv[1:]))
+    main(*map(Path, sys.argv[1:4]), sys.argv[4:])

@@ -2,7 +2,7 @@
 """Runs the unedited Python tests and manual pages of the releases against the package of this checkout.
 
 They come from the git history, and run with this Python and again with the oldest one that Mobula supports.
-`excuses.ini` lists the tests that may fail.
+A test that a newer release has unchanged runs only there. `excuses.ini` lists the tests that may fail.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 from collections import Counter
+from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import NamedTuple
@@ -28,9 +29,10 @@ sys.path.insert(0, str(HERE.parent))
 from excuses import Excuse, Outcomes, objections, read_excuses  # noqa: E402
 from runner import ROOT, TARGET, skips  # noqa: E402
 from runner.jobs import Job, Queue, Result  # noqa: E402
-from runner.main import JOBS_PER_CORE, urgency  # noqa: E402
+from runner.main import JOBS, urgency  # noqa: E402
+from unchanged import tests_of  # noqa: E402
+from versions import RELEASES, unpack  # noqa: E402
 
-RELEASES = {"0.3.0": "b4abec05", "0.4.0": "2063adca"}
 THIS_PYTHON, OLDEST_PYTHON = "{}.{}".format(*sys.version_info), "3.9"
 FOLDER = TARGET / "upgrade" / "programs"
 #: How tests fail that need a library which does not exist for the oldest Python, or only in an older version.
@@ -55,6 +57,8 @@ class Run(NamedTuple):
     python: str
     name: str
     file: Path
+    #: The tests in it that run as those of a newer release.
+    left_out: list[str]
 
     def is_covered_by(self, excuse: Excuse) -> bool:
         return (excuse.release, excuse.file) == (self.release, self.name) and excuse.python in (
@@ -74,9 +78,12 @@ def main() -> int:
     if not program.is_file():
         sys.exit(f"FAILED: {program} is missing; `tests/run features --no-run` builds it")
     try:
-        files = {release: files_of(unpack(release, program)) for release in RELEASES}
+        files = {release: files_of(folder_of(release, program)) for release in RELEASES}
         excuses = read_excuses(HERE / "excuses.ini", files)
-        chosen = choose({release: files[release] for release in arguments.release}, arguments.only)
+        chosen = choose(
+            {release: files[release] for release in RELEASES if release in arguments.release}, arguments.only
+        )
+        chosen = list(without_repeats(chosen, excuses))
         environments = {python: prepare(python, program) for python in arguments.python}
         runs = [
             Run(release, it, *rest) for it in environments if environments[it] for release, *rest in chosen
@@ -95,18 +102,16 @@ def parse_arguments() -> argparse.Namespace:
         parser.add_argument(flag, nargs="+", choices=choices, default=choices, help="by default all")
     only = "run only these modules and pages, such as test_tasks or 'docs/start/*'"
     parser.add_argument("--only", nargs="+", metavar="NAME", default=["*"], help=only)
-    jobs = JOBS_PER_CORE * min(os.cpu_count() or 1, 8)
-    parser.add_argument("--jobs", type=int, default=jobs, help=f"jobs at a time, by default {jobs}")
+    parser.add_argument("--jobs", type=int, default=JOBS, help=f"jobs at a time, by default {JOBS}")
     return parser.parse_args()
 
 
-def unpack(release: str, program: Path) -> Path:
+def folder_of(release: str, program: Path) -> Path:
     """Returns a folder with the files of a release, but with the package and the programs of the checkout."""
     folder = FOLDER / release
     shutil.rmtree(folder, ignore_errors=True)
     (folder / "target").mkdir(parents=True)
-    archive = subprocess.check_output(["git", "archive", RELEASES[release]], cwd=ROOT)
-    subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
+    unpack(release, folder)
     # Some tests put this folder on the path of their child processes, which would then run the release.
     shutil.rmtree(folder / "python/mobula")
     (folder / "python/mobula").symlink_to(ROOT / "python/mobula")
@@ -138,6 +143,21 @@ def choose(files: dict[str, dict[str, Path]], patterns: list[str]) -> list[tuple
         if not any(fnmatchcase(name, pattern) for _, name, _ in everything):
             sys.exit(f"FAILED: {' and '.join(files)} have no module or page with the name {pattern!r}")
     return [it for it in everything if any(fnmatchcase(it[1], pattern) for pattern in patterns)]
+
+
+def without_repeats(
+    chosen: list[tuple[str, str, Path]], excuses: list[Excuse]
+) -> Iterator[tuple[str, str, Path, list[str]]]:
+    """Adds the tests to leave out to each file, and omits a file of which none remain."""
+    seen = set()
+    for release, name, file in reversed(chosen):
+        tests = tests_of(file).items()
+        # An excused test always runs, so that its excuse is checked.
+        excused = [it.test for it in excuses if (it.release, it.file) == (release, name)]
+        left_out = [test for test, code in tests if (test, code) in seen and not {name, test} & {*excused}]
+        seen.update(tests)
+        if not tests or len(left_out) < len(tests):
+            yield release, name, file, left_out
 
 
 def prepare(python: str, program: Path) -> Path | None:
@@ -198,6 +218,7 @@ def job_of(run: Run, report: Path, environment: Path, program: Path) -> Job:
         run.file,
         report,
         program.with_name("test-broker"),
+        *run.left_out,
     ]
     return Job(str(run), list(map(str, command)), str(FOLDER / run.release), variables)
 

@@ -24,7 +24,8 @@ from urllib.request import urlopen
 
 sys.dont_write_bytecode = True
 
-from check import PATIENCE_S, PREVIOUS, ROOT, TARGET  # noqa: E402
+from check import PATIENCE_S  # noqa: E402
+from versions import PREVIOUS, ROOT, Version  # noqa: E402
 
 NODES = 2
 MODEL = """
@@ -157,10 +158,9 @@ class Cluster:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", type=Path, help="the program `mobula`, as `tests/run features` builds it")
-    old, new = (
-        build_previous(),
-        Release("the checkout", parser.parse_args().program.resolve(), ROOT / "python"),
-    )
+    new = Release("the checkout", parser.parse_args().program.resolve(), ROOT / "python")
+    previous = Version(PREVIOUS)
+    old = Release(PREVIOUS, previous.program, previous.root / "python")
     with ExitStack() as stack:
         cluster = Cluster(stack, old)
         for _ in range(NODES):
@@ -177,22 +177,6 @@ def main() -> None:
                 f"ok: all nodes replaced by {release.name}; the service, the actor, tasks and jobs continue",
                 flush=True,
             )
-
-
-def build_previous() -> Release:
-    """Builds the command under another name, so that it shares the libraries of the checkout."""
-    folder, name = TARGET / "upgrade" / f"command-{PREVIOUS}", f"mobula-{PREVIOUS}"
-    if not folder.exists():
-        folder.mkdir(parents=True)
-        archive = subprocess.check_output(["git", "archive", PREVIOUS], cwd=ROOT)
-        subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
-        manifest = folder / "Cargo.toml"
-        manifest.write_text(
-            manifest.read_text().replace('[[bin]]\nname = "mobula"', f'[[bin]]\nname = "{name}"')
-        )
-    cargo = [os.environ.get("CARGO", "cargo"), "build", "--locked", f"--target-dir={TARGET}", f"--bin={name}"]
-    subprocess.run([*cargo, "--features=cli,operate,serve,tasks"], cwd=folder, check=True)
-    return Release(PREVIOUS, TARGET / "debug" / name, folder / "python")
 
 
 def free_port() -> int:

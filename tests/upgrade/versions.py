@@ -1,0 +1,106 @@
+"""The releases and the checkout, and how to run a user's program with each of them.
+
+A release comes from the git history. It is built in the machine's cache, and therefore only once.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from runner import ROOT, TARGET, cache, cargo
+from runner.install import PYTHON
+
+#: The releases that have tests for Python, with their commits, the oldest first.
+RELEASES = {"0.3.0": "b4abec05", "0.4.0": "2063adca", "0.5.0": "d1ff177f"}
+TOO_OLD, PREVIOUS = list(RELEASES)[-2:]
+CHECKOUT = "checkout"
+#: What a Rust file can use.
+CRATES = ("bytes", "futures", "mobula", "postcard", "serde", "serde_json", "tempfile", "tokio", "tracing")
+
+
+@dataclass(frozen=True)
+class Version:
+    """A release or the checkout, with all features but `sql`. It is built when it is first used."""
+
+    name: str
+
+    @property
+    def root(self) -> Path:
+        """The folder with its source."""
+        return ROOT if self.name == CHECKOUT else cache.CACHE / "releases" / RELEASES[self.name]
+
+    @property
+    def program(self) -> Path:
+        """Its command `mobula`."""
+        return Path(next(it["executable"] for it in self.units if it.get("executable") and is_command(it)))
+
+    def compile(self, source: Path, program: Path) -> subprocess.CompletedProcess[str]:
+        """Compiles a Rust file with a `main`. In a package of its own, it would compile Mobula again."""
+        command = ["rustc", "--edition=2024", "--cap-lints=allow", str(source), "-o", str(program)]
+        command.append(f"-Ldependency={self.program.with_name('deps')}")
+        command += [f"-L{path}" for unit in self.units for path in unit.get("linked_paths", ())]
+        for name in CRATES:
+            builds = [
+                it for it in self.units if it.get("target", {}).get("name") == name and not is_command(it)
+            ]
+            # A macro may use another build of the same library, which has fewer features.
+            library = max(builds, key=lambda it: len(it["features"]))
+            command.append(f"--extern={name}={library['filenames'][0]}")
+        return subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+
+    def create_environment(self, folder: Path) -> Path:
+        """Creates an environment with its package, its command and the libraries of `target/venv`.
+
+        Returns the interpreter. Child processes find the same package, whatever their variables are.
+        """
+        subprocess.run([PYTHON, "-m", "venv", "--without-pip", folder], check=True)
+        packages = next(folder.glob("lib/python*/site-packages"))
+        (packages / "mobula").symlink_to(self.root / "python/mobula")
+        (packages / "libraries.pth").write_text(f"{PYTHON.parents[1] / packages.relative_to(folder)}\n")
+        (folder / "bin/mobula").symlink_to(self.program)
+        return folder / "bin/python"
+
+    @cached_property
+    def units(self) -> list[dict]:
+        """Builds it, and returns Cargo's report on each library and program."""
+        cargo.use_lean_builds()
+        if self.name == CHECKOUT:
+            return build(ROOT, TARGET)
+        with cache.locked(self.root.with_suffix(".lock")):
+            if not self.root.exists():
+                print(f"Building {self.name} once, in {self.root}", file=sys.stderr)
+                unpack(self.name, partial := self.root.with_suffix(".partial"))
+                partial.rename(self.root)
+            return build(self.root, self.root / "target")
+
+
+def unpack(release: str, folder: Path) -> None:
+    """Writes the files of a release into a folder."""
+    folder.mkdir(parents=True, exist_ok=True)
+    archive = subprocess.check_output(["git", "archive", RELEASES[release]], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
+
+
+def build(root: Path, target: Path) -> list[dict]:
+    """Uses the features of that version's own tests, so that it shares their libraries."""
+    ask = [sys.executable, "-B", "-c", "from runner import tiers; print(*tiers.ALL_BUT_SQL)"]
+    flags = subprocess.check_output(ask, cwd=root / "tests", text=True).split()
+    cache.restore(target)
+    # With an example, Cargo also builds the dev-dependencies.
+    command = ["cargo", "build", "--locked", *flags, "--bin=mobula", "--example=counter"]
+    command.append("--message-format=json-render-diagnostics")
+    variables = {**os.environ, "CARGO_TARGET_DIR": str(target), "CARGO_TERM_QUIET": "true"}
+    lines = subprocess.check_output(command, cwd=root, env=variables, text=True).splitlines()
+    return [json.loads(line) for line in lines]
+
+
+def is_command(unit: dict) -> bool:
+    return unit["target"]["kind"] == ["bin"]
