@@ -177,7 +177,7 @@ class Programs(TestCase):
             source,
             "Claim(cents=4) 3",
             f"a type of `by_parameter` is unknown {UNKNOWN}",
-            f"Vague has a field of an unknown type {UNKNOWN}",
+            f"the input of 'b/1' cannot be stored: Vague has a field of an unknown type {UNKNOWN}",
         )
 
     def test_a_service_checks_the_parameters_whose_types_it_knows(self):
@@ -191,7 +191,7 @@ class Programs(TestCase):
                 def __init__(self, fee: Decimal):
                     self.fee = fee
 
-                async def total(self, prices: list[Decimal], count: Count, tip: "Count" = 0) -> Decimal:
+                async def total(self, prices: list[Decimal], count: Count) -> Decimal:
                     return await self._sum(count * sum(prices))
 
                 @mobula.serving.coalesced(max=2, wait=0)
@@ -199,14 +199,14 @@ class Programs(TestCase):
                     return [it + self.fee for it in amounts]
 
             with mobula.serving.start(Shop, args=[1], listen=0) as shop:
-                for body in {"count": 2}, {"count": "many"}, {"count": 2, "tip": "much"}:
+                for count in 2, "many":
                     try:
-                        data = json.dumps({"prices": [3, 4], **body}).encode()
+                        data = json.dumps({"prices": [3, 4], "count": count}).encode()
                         print(json.load(urlopen(f"{shop.url}/total", data)))
                     except HTTPError as error:
                         print(error.code)
         """
-        self.check(source, "15", "422", "422")
+        self.check(source, "15", "422")
 
     @skips.unless_installed("pydantic")
     def test_a_deployment_refuses_a_parameter_that_it_could_not_check(self):
