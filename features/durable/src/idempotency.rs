@@ -24,6 +24,12 @@ pub struct IdempotencyKey {
 pub(crate) struct RequestId {
     pub(crate) key: String,
     pub(crate) fingerprint: String,
+    /// For a call from Python, a hash of nothing but the values of its arguments.
+    #[serde(default)]
+    pub(crate) identity: Option<String>,
+    /// The fingerprints that earlier releases gave to the same call.
+    #[serde(default)]
+    pub(crate) earlier: Vec<String>,
 }
 
 impl IdempotencyKey {
@@ -41,8 +47,12 @@ impl IdempotencyKey {
         mobula_keyed::sharding::check_key(&self.key)
             .map_err(|why| format!("for idempotency, {why}"))?;
         let hash = self.content.unwrap_or_else(|| blake3::hash(message));
-        Ok(RequestId { key: self.key, fingerprint: format!("{:.32}", hash.to_hex().as_str()) })
+        Ok(RequestId { key: self.key, fingerprint: text_of(hash), identity: None, earlier: vec![] })
     }
+}
+
+pub(crate) fn text_of(hash: blake3::Hash) -> String {
+    format!("{:.32}", hash.to_hex().as_str())
 }
 
 impl From<String> for IdempotencyKey {

@@ -53,6 +53,16 @@ class Inbox(TestCase):
         self.assertEqual(sorted(it["id"] for it in page["workflows"] if "listed" in it["id"]), waiting)
         self.assertIn("raise --limit", self.flows("list", "--kind=inbox.refund", "--limit=2").stdout)
 
+    def test_a_repeat_of_a_signal_may_differ_in_attributes_that_are_no_fields(self):
+        run = app.refund.start("repeated", 500)
+        first, plain, later = (app.Question("", Decimal(1)) for _ in range(3))
+        first.received, later.received = 1, 2
+        for question in first, plain, later:
+            run.signal("question", question, key="click")
+        with self.assertRaisesRegex(mobula.WorkflowError, "different request, so this one has no effect"):
+            run.signal("question", app.Question("", Decimal(2)), key="click")
+        run.cancel()
+
     def test_a_run_shows_what_it_waits_for_and_a_sender_learns_what_became_of_a_signal(self):
         run = app.refund.start("asked", 500)
         eventually(lambda: run.info().status == "waiting")

@@ -20,9 +20,22 @@ const EXPIRED_AT_A_TIME: i64 = 1_000;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct StoredAnswer {
-    pub(super) fingerprint: String,
+    fingerprint: String,
     /// `None` if the handler has not answered.
     pub(super) answer: Option<ByteBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    identity: Option<String>,
+}
+
+impl StoredAnswer {
+    /// Whether a request with the same key is a repeat of the one that has got this answer.
+    pub(super) fn is_for(&self, id: &RequestId) -> bool {
+        self.fingerprint == id.fingerprint
+            || match self.identity {
+                Some(_) => self.identity == id.identity,
+                None => id.earlier.contains(&self.fingerprint),
+            }
+    }
 }
 
 /// The answers that go with the next commit, by their keys.
@@ -48,11 +61,11 @@ impl Answers {
     pub(super) fn stage(
         &mut self,
         run: &mut Run,
-        RequestId { key, fingerprint }: RequestId,
+        RequestId { key, fingerprint, identity, .. }: RequestId,
         answer: Option<ByteBuf>,
         keep: Duration,
     ) -> Result<()> {
-        let stored = StoredAnswer { fingerprint, answer };
+        let stored = StoredAnswer { fingerprint, answer, identity };
         let body =
             run.runtime.journal.sealer.seal(&run.name, slot(&key), &encode_unbounded(&stored)?);
         run.stage(sql!(
@@ -92,4 +105,30 @@ fn slot(key: &str) -> Slot {
     let mut hash = [0; 8];
     hash.copy_from_slice(&blake3::hash(key.as_bytes()).as_bytes()[..8]);
     Slot::Answer(i64::from_le_bytes(hash))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fingerprints_of_earlier_releases_count_only_for_an_answer_without_an_identity() {
+        let repeat = RequestId {
+            key: "order".into(),
+            fingerprint: "bytes".into(),
+            identity: Some("values".into()),
+            earlier: vec!["earlier bytes".into()],
+        };
+        for (fingerprint, identity, is_repeat) in [
+            ("bytes", None, true),
+            ("earlier bytes", None, true),
+            ("other bytes", None, false),
+            ("other bytes", Some("values"), true),
+            ("earlier bytes", Some("other values"), false),
+        ] {
+            let (fingerprint, identity) = (fingerprint.to_owned(), identity.map(str::to_owned));
+            let stored = StoredAnswer { fingerprint, answer: None, identity };
+            assert_eq!(stored.is_for(&repeat), is_repeat, "{}", stored.fingerprint);
+        }
+    }
 }

@@ -18,7 +18,10 @@ pub enum EntityError {
     #[error("the handler failed, and nothing is stored: {0}")]
     Failed(String),
     /// The entity has handled another request with this idempotency key.
-    #[error("the idempotency key was used for a different request: choose a new one for each")]
+    #[error(
+        "the idempotency key was used for a different request, so this one has no effect: if it is a repeat, \
+         compare it with the first"
+    )]
     KeyReused,
     /// A key or a message is invalid, or an event cannot be read.
     #[error("{0}")]
@@ -55,8 +58,8 @@ impl<M: Protocol> Protocol for Input<M> {
 /// An encoded message whose answer is encoded too, so that it can be stored.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Request {
-    pub(super) message: ByteBuf,
-    pub(super) id: Option<RequestId>,
+    pub(crate) message: ByteBuf,
+    pub(crate) id: Option<RequestId>,
     /// It comes from the step of a workflow, which says when its answer may expire.
     #[serde(default)]
     pub(super) is_of_step: bool,
@@ -75,10 +78,5 @@ impl Request {
 
     pub(crate) fn of_step(self) -> Self {
         Self { is_of_step: true, ..self }
-    }
-
-    #[cfg(feature = "python")]
-    pub(crate) fn has_key(&self) -> bool {
-        self.id.is_some()
     }
 }

@@ -24,7 +24,6 @@ use mobula_keyed::sharding::{Event, Inbox};
 use serde_bytes::ByteBuf;
 
 use super::Entity;
-use super::answers::StoredAnswer;
 use super::batch::{Batch, Handled};
 use super::events::Followers;
 use super::input::{EntityError, Input, Request};
@@ -248,8 +247,8 @@ impl<E: Entity> ActiveEntity<'_, E> {
         if let Some(id) = &id {
             match self.batch.stored_answers.find(self.run, &id.key).await {
                 Ok(None) => {}
-                Ok(Some(StoredAnswer { fingerprint, answer })) if fingerprint == id.fingerprint => {
-                    return Ok(answer.ok_or(unanswered));
+                Ok(Some(stored)) if stored.is_for(id) => {
+                    return Ok(stored.answer.ok_or(unanswered));
                 }
                 // The key was used for a different message.
                 Ok(Some(_)) => return Ok(Err(EntityError::KeyReused)),

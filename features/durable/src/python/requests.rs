@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 use super::map::{Map, MapMsg};
 use crate::codec::{Name, decode_sent, encode_unbounded};
 use crate::entity::client::{EntityRef, read_answer};
-use crate::entity::input::EntityError;
+use crate::entity::input::{self, EntityError};
 use crate::error::JournalError;
+use crate::idempotency;
 use crate::inbox::{Filter, WorkflowList};
 use crate::runtime::is_hosted;
 use crate::schedule::{Change, Overlap, Schedule};
@@ -66,6 +67,11 @@ enum Action {
         method: String,
         arguments: String,
         key: Option<String>,
+        /// What a repeat must have in common with the first call, unless that is the arguments themselves.
+        identity: Option<String>,
+        /// The other forms in which earlier releases sent these arguments.
+        #[serde(default)]
+        earlier: Vec<String>,
     },
     Change(String),
     Scan(String),
@@ -138,9 +144,14 @@ async fn carry_out(node: &Node, request: Request) -> Result<Value, Refusal> {
         }
         Action::Unschedule => json!(Schedule::new(node, name).remove().await?),
         Action::ChangeSchedule(change) => json!(Schedule::new(node, name).change(change).await?),
-        Action::Call { method, arguments, key } => {
-            let invocation = Invocation { method, arguments: bytes(&arguments)? };
-            let request = entities::request_for(invocation, key.map(Into::into))?;
+        Action::Call { method, arguments, key, identity, earlier } => {
+            let mut request = call(&method, &arguments, key)?;
+            if let Some(id) = &mut request.id {
+                id.identity = Some(fingerprint(&method, &identity.unwrap_or(arguments))?);
+                for form in earlier {
+                    id.earlier.push(fingerprint(&method, &form)?);
+                }
+            }
             let answer = entities::ask(node, &receiver, &request).await?;
             let answer = read_answer::<MethodAnswer>(&answer)?;
             text(answer.map_err(|error| Refusal { status: "refused", error })?)
@@ -167,6 +178,15 @@ async fn carry_out(node: &Node, request: Request) -> Result<Value, Refusal> {
         }
         Action::Clear => json!(node.erase::<Map>(name).await.map_err(EntityError::Call)?),
     })
+}
+
+fn call(method: &str, arguments: &str, key: Option<String>) -> Result<input::Request, Refusal> {
+    let invocation = Invocation { method: method.to_owned(), arguments: bytes(arguments)? };
+    Ok(entities::request_for(invocation, key.map(Into::into))?)
+}
+
+fn fingerprint(method: &str, arguments: &str) -> Result<String, Refusal> {
+    Ok(idempotency::text_of(blake3::hash(&call(method, arguments, None)?.message)))
 }
 
 fn check_hosted(node: &Node, kind: &str) -> Result<(), JournalError> {

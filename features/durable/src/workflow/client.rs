@@ -290,11 +290,8 @@ impl Client {
         let (plain, names) = value.split_at(value.len() - names_bytes);
         let request = key.map(|key| key.identify(&[name.as_bytes(), &[0], plain].concat()));
         let id = match request.transpose().map_err(WorkflowError::Invalid)? {
-            Some(RequestId { key, fingerprint }) if names.is_empty() => {
-                format!("{key}\0{fingerprint}")
-            }
-            Some(RequestId { key, fingerprint }) => {
-                format!("{key}\0{fingerprint}{:.16}", blake3::hash(names).to_hex().as_str())
+            Some(RequestId { key, fingerprint, .. }) => {
+                format!("{key}\0{fingerprint}{}", hashes_of_names(names))
             }
             None => unique_id(),
         };
@@ -420,6 +417,22 @@ fn decode_event<T: Wire>(event: StreamEvent<ByteBuf>) -> Result<StreamEvent<T>, 
         StreamEvent::Gap => StreamEvent::Gap,
         StreamEvent::End(status) => StreamEvent::End(status),
     })
+}
+
+/// Hashes the table that follows a value from Python: first as release 0.5.0 does, and then without the details, in
+/// which a repeat may differ.
+fn hashes_of_names(mut names: &[u8]) -> String {
+    let Ok(rmpv::Value::Map(mut table)) = rmpv::decode::read_value(&mut names) else {
+        return String::new();
+    };
+    let hash_without = |entry| {
+        table.retain(|(name, _)| name.as_str() != Some(entry));
+        let mut hasher = blake3::Hasher::new();
+        rmpv::encode::write_value(&mut hasher, &rmpv::Value::Map(table.clone()))
+            .expect("a hasher takes all bytes");
+        format!("{:.16}", hasher.finalize().to_hex().as_str())
+    };
+    ["derived", "details"].map(hash_without).concat()
 }
 
 #[cfg(test)]

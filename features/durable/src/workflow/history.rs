@@ -60,6 +60,8 @@ pub(crate) struct Place {
 pub(crate) enum Event {
     /// This step has got its result.
     Finished(u32),
+    /// The code goes on without the result of this step, whose child waits for an operator.
+    LeftOpen(u32),
     Cancelled,
 }
 
@@ -160,6 +162,7 @@ impl History {
                 Some(Note::Arguments(text)) => {
                     self.steps.get_mut(&step)?.shown_arguments = Some(text.to_owned());
                 }
+                Some(Note::LeftOpen) => self.events.push(Event::LeftOpen(step)),
                 None => drop(self.patches.entry(name).or_insert(step)),
             },
             Entry::Published { name, value } => drop(self.published.insert(name, value)),
@@ -242,9 +245,15 @@ impl History {
     }
 
     /// A sender of release 0.3.0 leaves the names of classes out of the fingerprint, which is then shorter.
+    /// Otherwise, it begins with a hash of the plain value and ends with one of those names.
     pub(crate) fn has_seen(&self, Signal { id, .. }: &Signal) -> bool {
+        fn ends(id: &str) -> Option<(&str, &str)> {
+            let (_, fingerprint) = id.split_once('\0')?;
+            Some((fingerprint.get(..32)?, fingerprint.get(fingerprint.len() - 16..)?))
+        }
         match id.split_once('\0').and_then(|(key, _)| self.signal_with_key(key)) {
-            Some(seen) => seen.starts_with(id) || id.starts_with(seen),
+            Some(seen) if seen.starts_with(id) || id.starts_with(seen) => true,
+            Some(seen) => ends(seen).is_some_and(|it| Some(it) == ends(id)),
             None => self.signal_ids.contains(id),
         }
     }

@@ -39,7 +39,10 @@ pub enum WorkflowError {
     #[error("no node that hosts the workflow has answered: {0}")]
     Call(CallError),
     /// The workflow has got another signal with this idempotency key.
-    #[error("the idempotency key was used for a different request: choose a new one for each")]
+    #[error(
+        "the idempotency key was used for a different request, so this one has no effect: if it is a repeat, \
+         compare it with the first"
+    )]
     KeyReused,
     /// A workflow with this id was started with another input.
     #[error("a workflow with this id was started with another input")]

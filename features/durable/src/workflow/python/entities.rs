@@ -102,7 +102,7 @@ pub(crate) async fn ask(
         return Err(EntityError::Invalid(format!("no node hosts the entity {kind:?}")));
     }
     let inputs = sharding::reference::<_, Input<ForeignMsg>>(node, &label(kind), name, None);
-    let repeat = if request.has_key() { Repeat::Always } else { Repeat::IfRejected };
+    let repeat = if request.id.is_some() { Repeat::Always } else { Repeat::IfRejected };
     let input = |reply| Input::<ForeignMsg>::Request(request.clone(), reply);
     request::call_within(&inputs, REQUEST_TIMEOUT, repeat, input).await?
 }
