@@ -62,7 +62,7 @@ mod features {
     modules! {
         test_agents_langgraph test_agents_langgraph_effects test_agents_langgraph_provider
         test_agents_contexts test_agents_openai test_agents_pydantic test_asgi test_chat test_crash_test
-        test_annotations test_changed_classes test_generated_values
+        test_annotations test_attributes test_changed_classes test_generated_values
         test_combining test_dashboard test_dask test_data test_data_rows test_data_types test_declared
         test_declared_changes
         test_channels test_task_channels test_drivers test_entities

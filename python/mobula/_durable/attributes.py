@@ -1,7 +1,10 @@
 """The attributes of a dataclass or a model that are no fields, such as the private attributes of pydantic.
 
-One is stored only if reading its record would not bring it back, so what a constructor derives from fields
-is derived again. It is a stored value of its own, in Base64 because the state of a stream is JSON.
+The rule: what the constructor derives follows the fields, and any other attribute is kept. Where it is
+unclear which of the two an attribute is, a warning names it, and its class can declare the answer.
+`origins.py` tells them apart.
+
+A kept attribute is a stored value of its own, in Base64 because the state of a stream is JSON.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from types import MemberDescriptorType, SimpleNamespace
 from typing import Any, get_type_hints
 
 from .._runtime.annotations import annotations_of
-from .classes import SCALARS, fields_of, is_model, keys_of
+from .classes import SCALARS, declared_attributes, fields_of, is_model, keys_of
 from .names import COLLECTIONS
 
 
@@ -57,7 +60,7 @@ def restore_attributes(record: Any, stored: Mapping[str, str], doubts: list[str]
     from .values import decode
 
     kind: Any = type(record)
-    for name in filter(lambda it: _may_hold(kind, it), stored):
+    for name in filter(lambda it: _may_hold(kind, it) and declared_attributes(kind).get(it, True), stored):
         try:
             value = decode(b64decode(stored[name]), _type_of(kind, name), doubts.append)
             if is_model(kind) and name in kind.__private_attributes__:

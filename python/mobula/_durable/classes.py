@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, get_args, get_origin, get_type_hints
 UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
 SCALARS = frozenset((type(None), bool, int, float, str, bytes))
 PLAIN = SCALARS | {list, dict}
+STORED, TRANSIENT = "__stored_attributes__", "__transient_attributes__"
 
 
 class Past(NamedTuple):
@@ -36,9 +37,8 @@ class Past(NamedTuple):
 
 
 def is_model(kind: Any) -> bool:
-    """Whether this is a class of pydantic, which can only be so if the program has imported that."""
-    base = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
-    return base is not None and isinstance(kind, type) and not get_origin(kind) and issubclass(kind, base)
+    """Whether this is a class of pydantic."""
+    return isinstance(kind, type) and _is_model(kind)
 
 
 def is_record(kind: Any) -> bool:
@@ -75,6 +75,7 @@ def names_of(kind: type) -> frozenset[str]:
     return _texts(kind, "__former_names__", vars(kind).get("__former_names__", ())) | {stored_name(kind)}
 
 
+@lru_cache(maxsize=1024)
 def first_name_of(kind: type) -> str:
     """The oldest name that a class declares."""
     former = vars(kind).get("__former_names__", ())
@@ -129,6 +130,23 @@ def past_of(kind: Any) -> Past:
     return Past({old: keys[new] for old, new in renamed.items()}, retired)
 
 
+@lru_cache(maxsize=1024)
+def declared_attributes(kind: Any) -> dict[str, bool]:
+    """Whether each attribute is stored, as far as the class and its bases say so.
+
+    Raises `TypeError` if they declare something that could not act.
+    """
+    declared: dict[str, bool] = {}
+    for base in reversed(kind.__mro__):
+        stored, transient = (_texts(base, it, vars(base).get(it, ())) for it in (STORED, TRANSIENT))
+        for name in stored & transient:
+            raise TypeError(f"{base.__name__} has `{name}` in both `{STORED}` and `{TRANSIENT}`")
+        declared.update({name: name in stored for name in stored | transient})
+    for name in declared.keys() & keys_of(kind).keys():
+        raise TypeError(f"`{name}` is a field of {kind.__name__}, so it is always stored: do not list it")
+    return declared
+
+
 def class_beside(kind: type, name: str) -> type | None:
     """The dataclass or model with this name in the module of another class."""
     other = vars(sys.modules.get(kind.__module__, sys)).get(name)
@@ -140,6 +158,13 @@ def subclasses_of(kind: type) -> list[type]:
     direct: list[type] = type.__subclasses__(kind)
     found = [it for it in direct if getattr(sys.modules.get(it.__module__), it.__name__, None) is it]
     return found + [it for base in direct for it in subclasses_of(base)]
+
+
+@lru_cache(maxsize=1024)
+def _is_model(kind: Any) -> bool:
+    # A program that has a model has imported pydantic.
+    base = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
+    return base is not None and not get_origin(kind) and issubclass(kind, base)
 
 
 @lru_cache(maxsize=1024)

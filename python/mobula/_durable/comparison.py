@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import pickle
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime, time, timezone
+from enum import Enum, auto
+from functools import cached_property, partial
 from itertools import count, repeat
 from pathlib import PurePath
 from typing import Any
 from uuid import UUID
 
 from .attributes import attributes_of, stored_attribute
-from .classes import PLAIN, SCALARS, fields_of, is_model, is_record
+from .classes import PLAIN, SCALARS, TRANSIENT, declared_attributes, fields_of, is_model, is_record
 from .details import unset_keys
 from .names import add_attributes
+from .origins import CHANGED, Nature, nature_of, report_unclear
 from .reading import Mismatch, Reader, Reading, Rules
 
 SEQUENCES = (list, tuple, deque)
@@ -31,13 +34,27 @@ COPIED = (
 Part = tuple[str, Any, Any, Any]
 
 
+class Use(Enum):
+    """What a value is written for, which decides about its attributes."""
+
+    VALUE = auto()
+    #: The state of an entity, in which an attribute that a method has changed needs no warning.
+    STATE = auto()
+    #: Its writer compares the result with the value, so no attribute may follow the fields.
+    TRIAL = auto()
+    #: Only for the hash that release 0.5.0 gave to a call. It stored whatever would be lost.
+    RELEASE_5 = auto()
+
+
 class RoundTrip:
     """Reads a value from its stored form, to which it adds the attributes that would be lost.
 
     Raises `Mismatch` if the value would not even be equal.
     """
 
-    def __init__(self, value: Any, stored: Any, read: Reader, rules: Rules, may_add: bool = True) -> None:
+    def __init__(
+        self, value: Any, stored: Any, read: Reader, rules: Rules, may_add: bool = True, use: Use = Use.VALUE
+    ) -> None:
         self.reading = Reading(rules)
         self.rebuilt = read(stored, self.reading)
         self.has_same_types = True
@@ -45,23 +62,65 @@ class RoundTrip:
         self.losses: list[Mismatch] = []
         #: The stored attributes by the ids of their records.
         self.attributes: dict[int, dict[str, str]] = {}
+        #: Each record that has attributes, with what it was read back as.
+        self.holders: list[tuple[Any, Any]] = []
         # A record may hold anything, such as a client, which is not worth pickling.
         if type(value) in PLAIN and not self.reading.records and _pickle_alike(value, self.rebuilt):
             return
-        self._minds_copies = may_add
+        self._minds_copies, self._read_again = may_add, partial(read, stored, Reading(rules))
+        self._derived: set[tuple[int, str]] = set()
         comparison = self._compare(value)
-        for record, name, it in comparison.lost_attributes if may_add else ():
-            if (text := stored_attribute(record, name, it, comparison.parts)) is not None:
-                self.attributes.setdefault(id(record), {})[name] = text
+        for record, rebuilt in self.holders if may_add else ():
+            self._choose_attributes(record, rebuilt, comparison, use)
         if self.attributes:
             add_attributes(stored, self.attributes)
             self.reading = Reading(rules)
             self.rebuilt = read(stored, self.reading)
+        if self.attributes or self._derived:
             self._compare(value)
 
+    def _choose_attributes(self, record: Any, rebuilt: Any, comparison: _Comparison, use: Use) -> None:
+        kind: Any = type(record)
+        declared = {} if use is Use.RELEASE_5 else declared_attributes(kind)
+        if not (differing := comparison.differing.get(id(record), [])) and not declared:
+            return
+        attributes, stored, changed = attributes_of(record), {}, []
+        for name in {**attributes, **dict.fromkeys(differing)}:
+            if not declared.get(name, name in differing):
+                continue
+            nature = None
+            if name not in declared and use is not Use.RELEASE_5:
+                nature = nature_of(record, rebuilt, name, partial(self._is_steady, rebuilt, name))
+            if nature is Nature.DERIVED and use is not Use.TRIAL:
+                self._derived.add((id(record), name))
+            elif name in attributes and (
+                text := stored_attribute(record, name, attributes[name], comparison.parts)
+            ):
+                stored[name] = text
+                if nature is Nature.CHANGED and use is Use.STATE:
+                    changed.append(name)
+                elif nature is not None:
+                    report_unclear(kind.__name__, name)
+        if stored:
+            self.attributes[id(record)] = {**stored, CHANGED: " ".join(changed)} if changed else stored
+
+    def _is_steady(self, rebuilt: Any, name: str) -> bool:
+        return self._unsteady is not None and name not in self._unsteady.get(id(rebuilt), ())
+
+    @cached_property
+    def _unsteady(self) -> dict[int, list[str]] | None:
+        """The attributes that a second reading gives other values. None if not even the fields are equal."""
+        comparison = _Comparison()
+        try:
+            comparison.compare(self.rebuilt, self._read_again())
+        except Mismatch:
+            return None
+        return comparison.differing
+
     def _compare(self, value: Any) -> _Comparison:
-        comparison = _Comparison(self._minds_copies)
+        comparison = _Comparison(self._minds_copies, self._derived)
         self.has_same_types, self.losses = comparison.compare(value, self.rebuilt), comparison.losses
+        self.holders = comparison.holders
         return comparison
 
 
@@ -83,11 +142,14 @@ def has_lost_nothing(value: Any, rebuilt: Any) -> bool:
 
 
 class _Comparison:
-    def __init__(self, minds_copies: bool = False) -> None:
+    def __init__(self, minds_copies: bool = False, derived: Collection[tuple[int, str]] = ()) -> None:
         #: Whether it is a loss if an object that occurs twice comes back as two.
         self._minds_copies = minds_copies
         self.losses: list[Mismatch] = []
-        self.lost_attributes: list[tuple[Any, str, Any]] = []
+        self.holders: list[tuple[Any, Any]] = []
+        #: The attributes that differ, by the ids of their records. Those that are `derived` are no loss.
+        self.differing: dict[int, list[str]] = {}
+        self._derived = derived
         #: The ids of the parts of the value that can be changed in place.
         self.parts: set[int] = set()
         # An attribute may refer to what is being compared. Holding the objects keeps their ids apart.
@@ -141,15 +203,19 @@ class _Comparison:
         if unset_keys(record) != unset_keys(rebuilt):
             self.losses.append(Mismatch("would forget which of its fields were set"))
         attributes, again = attributes_of(record), attributes_of(rebuilt)
+        kind: Any = type(record)
+        declared = declared_attributes(kind)
+        if attributes or again:
+            self.holders.append((record, rebuilt))
         for name in {**attributes, **again}:
             # An attribute may be any object, whose `==` may raise anything.
             with suppress(Exception):
                 if self._holds_same(attributes.get(name, ABSENT), again.get(name, ABSENT)):
                     continue
-            remedy = "give it a type that can be stored, or leave it out in `__getstate__`"
-            self.losses.append(Mismatch(f"is no field, and would not come back: {remedy}", f".{name}"))
-            if name in attributes:
-                self.lost_attributes.append((record, name, attributes[name]))
+            self.differing.setdefault(id(record), []).append(name)
+            if declared.get(name, (id(record), name) not in self._derived):
+                remedy = f"give it a type that can be stored, or list it in `{TRANSIENT}`"
+                self.losses.append(Mismatch(f"is no field, and would not come back: {remedy}", f".{name}"))
 
     def _holds_same(self, first: Any, second: Any) -> bool:
         """Whether pickle would see no difference between two objects of any class."""

@@ -157,7 +157,8 @@ class EntityMethod(Generic[Parameters, Result]):
     def call_once(self, key: str, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
         """Takes effect once, however often it is called with this idempotency key within 24 hours.
 
-        Each repeat gets the first answer. While nodes fail, this repeats the request by itself.
+        Each repeat gets the first answer, if the fields of its arguments have the same values. While nodes
+        fail, this repeats the request by itself.
         """
         check_may_block("call_once()", "await call_once_async()")
         return self._result(self._send(checked_name(key, "an idempotency key"), args, kwargs).wait())
@@ -190,9 +191,11 @@ class EntityMethod(Generic[Parameters, Result]):
     def _send(self, key: str | None, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Request:
         if running.get() == (self.kind, self.key):
             raise RuntimeError(f"an entity would wait for itself: use `self.{self.method}()`")
-        arguments = text_of(invocation(self.function, self.method, args, kwargs)["arguments"])
-        call = {"method": self.method, "arguments": arguments, "key": key}
-        return Request(self.kind, self.key, {"call": call}, ERRORS)
+        if key is None:
+            call = {"arguments": text_of(invocation(self.function, self.method, args, kwargs)["arguments"])}
+        else:
+            call = _identified(_encoded(self.function, self.method, args, kwargs, values.encode_identified))
+        return Request(self.kind, self.key, {"call": {"method": self.method, "key": key, **call}}, ERRORS)
 
     def _result(self, answer: str) -> Result:
         try:
@@ -206,15 +209,38 @@ def invocation(
     function: Callable[..., Any], method: str, args: tuple[Any, ...], kwargs: dict[str, Any]
 ) -> dict[str, Any]:
     """The arguments are stored as a map from the names of parameters to their encoded values."""
+    encoded = _encoded(function, method, args, kwargs, values.encode_argument)
+    return {"method": method, "arguments": values.packed(encoded)}
+
+
+def _encoded(
+    function: Callable[..., Any],
+    method: str,
+    args: tuple[Any, ...],
+    kwargs: dict[str, Any],
+    encode: Callable[[Any, Any, str], T],
+) -> dict[str, T]:
     try:
         given = _signature(function).bind(*args, **kwargs).arguments
     except TypeError as error:
         raise TypeError(f"`{method}`: {error}") from None
-    encoded = {
-        name: values.encode_argument(value, values.annotation_of(function, name), f"`{name}` of `{method}`")
+    return {
+        name: encode(value, values.annotation_of(function, name), f"`{name}` of `{method}`")
         for name, value in given.items()
     }
-    return {"method": method, "arguments": values.packed(encoded)}
+
+
+def _identified(arguments: dict[str, values.Argument]) -> dict[str, Any]:
+    """Returns the forms of the arguments in the node's `Call`, which takes `arguments` for a missing one."""
+
+    def form(pick: Callable[[values.Argument], bytes]) -> str:
+        return text_of(values.packed({name: pick(it) for name, it in arguments.items()}))
+
+    sent, identity = form(lambda it: it.data), form(lambda it: it.identity)
+    earlier = {form(lambda it: it.in_release_5), form(lambda it: it.in_release_4), form(lambda it: it.plain)}
+    if {identity, *earlier} == {sent}:
+        return {"arguments": sent}
+    return {"arguments": sent, "identity": identity, "earlier": list(earlier - {sent})}
 
 
 def _signature(function: Callable[..., Any]) -> inspect.Signature:

@@ -10,17 +10,17 @@ stored as the name of a patch, so that a history can move to and from releases t
 from __future__ import annotations
 
 import dataclasses
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from hashlib import blake2b
 from pathlib import PurePath
-from typing import Any, NamedTuple
+from typing import Any, Callable, NamedTuple
 from uuid import UUID
 
-from .classes import first_name_of, is_model, keys_of
+from .classes import fields_of, first_name_of, is_model, keys_of
 
 NUMBERS = (int, float, bool, type(None))
 WITH_TEXT = (date, time, timedelta, Decimal, UUID, PurePath)
@@ -59,6 +59,17 @@ def fingerprint(arguments: Sequence[Any]) -> Fingerprint | None:
         values = bare.hash(arguments)
         return Fingerprint(values, _Forms(has_names=True).hash(arguments) if bare.has_classes else None)
     except RecursionError:
+        return None
+
+
+def digest(value: Any, describe: Callable[[Any], str] | None = None) -> int | None:
+    """A hash that ignores nothing but the order in dicts and sets.
+
+    None if the value contains itself, or has a part such as a client and nothing to `describe` that.
+    """
+    try:
+        return _ExactForms(describe).hash([value])
+    except Exception:
         return None
 
 
@@ -107,6 +118,23 @@ class _Forms:
     def _class(self, kind: type) -> bytes:
         self.has_classes = True
         return first_name_of(kind).encode() if self.has_names else b""
+
+
+class _ExactForms(_Forms):
+    def __init__(self, describe: Callable[[Any], str] | None) -> None:
+        super().__init__(has_names=True)
+        self.describe = describe
+
+    def _form(self, value: Any) -> bytes:
+        form = super()._form(list(value.items()) if isinstance(value, OrderedDict) else value)
+        if form is OPAQUE:
+            if self.describe is None:
+                raise TypeError("it cannot be compared")
+            form = self.describe(value).encode()
+        return self._class(type(value)) + form
+
+    def _record(self, record: Any, defaults: Mapping[str, Any]) -> bytes:
+        return self._form([fields_of(record), getattr(record, "__pydantic_extra__", None)])
 
 
 def _first_key(kind: Any, name: str) -> str:

@@ -6,6 +6,7 @@ does not know them ignores. It is a map that may have these entries:
 - "classes" and "members": for each name, the places of its values. A member belongs to a union.
 - "maxlen": the place and the bound of each deque that has one.
 - "details": pairs of the other details, which `details.py` describes, and the places of their values.
+- "derived": the checksums of derived attributes, which `origins.py` describes.
 
 Places number the values in the order in which they are written, keys included, and a name takes a number of
 its own before its value. Each place in a list of places is given as its distance from the one before.
@@ -119,6 +120,22 @@ def bare(stored: Any) -> Any:
     if kind is dict:
         return {bare(key): bare(it) for key, it in stored.items()}
     return kind(map(bare, stored)) if _has_parts(stored) else stored
+
+
+def identity_of(stored: Any) -> Any:
+    """Returns a plain form that equal values share: without details, and with dicts and sets in order.
+
+    It has the name of a class only where the annotation leaves a choice. Hashes of it are stored.
+    """
+    if type(stored) is dict:
+        return {"": sorted(map(identity_of, stored.items()), key=repr)}
+    if type(stored) is not Named:
+        return list(map(identity_of, stored)) if _has_parts(stored) else stored
+    is_ordered = stored.name == "OrderedDict" and type(stored.content) is dict
+    form = identity_of(list(stored.content.items()) if is_ordered else stored.content)
+    if stored.name in ("set", "frozenset") and type(form) in (list, tuple):
+        form = sorted(form, key=repr)
+    return {stored.name: form} if stored.is_member or "is_variant" in stored.details else form
 
 
 def has_names(stored: Any) -> bool:

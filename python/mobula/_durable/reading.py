@@ -9,6 +9,7 @@ from .attributes import restore_attributes
 from .classes import class_beside, is_record, names_of, past_of
 from .details import with_details
 from .names import Named, as_named, named_parts
+from .origins import note_stored
 from .shapes import may_hold
 from .waivers import Waiver, waive_for
 
@@ -97,6 +98,7 @@ class Reading:
         kind: Any = type(value)
         self.needs_names = True
         if "attributes" in stored.details and stored.name in names_of(kind):
+            note_stored(value, stored.details["attributes"])
             restore_attributes(value, stored.details["attributes"], self.doubts)
         return with_details(value, stored.details, self.doubts)
 

@@ -13,7 +13,8 @@ from .._runtime.errors import SerializationError
 from .._runtime.hints import P, T
 from . import apps, values
 from .attempts import call_anywhere
-from .classes import is_model
+from .classes import declared_attributes, is_model
+from .comparison import Use
 from .entities import Entity, EntityMethod, invocation, running
 from .errors import Fatal, described
 from .flow import UNSTATED
@@ -170,21 +171,22 @@ def _decoded(decode: Callable[[bytes, Any], T], data: bytes, kind: Any, what: st
 
 def _instance(entity: Entity[Any], stored: bytes | None) -> tuple[Any, Kept | None]:
     if stored is None:
-        return entity.cls(), None
+        return values.default_state(entity.cls), None
     return _decoded(values.decode_state, stored, entity.cls, "the stored state")
 
 
 def _new_state(entity: Entity[Any], stored: bytes | None, instance: Any, kept: Kept | None) -> bytes | None:
     """None if the method has changed nothing, even if this code would store the state in another form."""
     if not is_model(entity.cls):
-        for name in getattr(instance, "__dict__", {}).keys() - instance.__dataclass_fields__.keys():
+        known = instance.__dataclass_fields__.keys() | declared_attributes(instance.__class__).keys()
+        for name in getattr(instance, "__dict__", {}).keys() - known:
             raise SerializationError(f"`self.{name}` would be lost: declare it in the class, with its type")
-    state = values.encode(instance, entity.cls, "the state", kept=kept)
+    state = values.encode(instance, entity.cls, "the state", kept=kept, use=Use.STATE)
     if state == stored:
         return None
     before, kept = _instance(entity, stored)
     # The method may have mended a state that could not be stored again, such as one that is too large.
     with suppress(SerializationError):
-        if state == values.encode(before, entity.cls, "the state", kept=kept):
+        if state == values.encode(before, entity.cls, "the state", kept=kept, use=Use.STATE):
             return None
     return state

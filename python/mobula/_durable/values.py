@@ -5,7 +5,8 @@ classes and the details follow the value, as `names.py` describes.
 
 Invariants:
 - **PV-1** A value comes back from its declared type with all that pickle would see in it. When it goes in, it
-  is refused if it would not even be equal, and anything else that it would lose is logged.
+  is refused if it would not even be equal, and anything else that it would lose is logged. The exception is
+  an attribute that follows the fields or is transient, as `attributes.py` describes.
 - **PV-2** A member of a union comes back as its own class, or is refused.
 - **PV-3** A state keeps the stored fields that the code does not know, and reading it changes nothing.
 - **PV-4** A field does not get its default while the stored value has one that may be its former name.
@@ -19,7 +20,8 @@ import inspect
 import json
 import logging
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from copy import copy as shallow_copy
 from datetime import datetime, time
 from functools import lru_cache, partial
@@ -32,11 +34,21 @@ from .._runtime.annotations import annotations_of
 from .._runtime.errors import SerializationError
 from .classes import SCALARS, is_model, name_of
 from .classes import fields_of as _fields
-from .comparison import RoundTrip
+from .comparison import RoundTrip, Use
 from .errors import described
 from .kept import Kept
 from .limits import VALUE_BYTES_MAX, checked_name
-from .names import COLLECTIONS, Named, add_attributes, drop_details, table_of, with_names, with_table
+from .names import (
+    COLLECTIONS,
+    Named,
+    add_attributes,
+    drop_details,
+    identity_of,
+    table_of,
+    with_names,
+    with_table,
+)
+from .origins import CHECKSUMS, doubts_about, note_read, pass_origin
 from .readers import reader_of
 from .reading import Mismatch, Reading, Rules
 from .waivers import waive_for, waived_for
@@ -55,16 +67,48 @@ NO_ROOM = Mismatch(
 Warn = Callable[[str], object]
 
 
+class _Stored(NamedTuple):
+    value: Any
+    #: Whether the names of classes have followed it.
+    has_names: bool
+    checksums: dict[str, int]
+
+
 class _Checked(NamedTuple):
     data: bytes
     names: bytes
     #: Whether the value would be read differently without its names.
     needs_names: bool
-    #: The stored attributes by the ids of their records.
-    attributes: dict[int, dict[str, str]]
+    stored: Any
+    trips: list[RoundTrip]
+
+    def as_argument(self) -> bytes:
+        return self.data + self.names if self.needs_names else self.data
+
+    def checksums(self) -> dict[str, int]:
+        return _note_read(self.trips[-1].reading) if self.trips[-1].holders else {}
 
 
-def encode(value: Any, kind: Any, what: str, limit: int = VALUE_BYTES_MAX, kept: Kept | None = None) -> bytes:
+class Argument(NamedTuple):
+    """An argument of a call with an idempotency key."""
+
+    data: bytes
+    #: What a repeat must have in common with it.
+    identity: bytes
+    #: The `data` of earlier releases, which identified a call by that. Release 0.3.0 sent the plain form.
+    in_release_5: bytes
+    in_release_4: bytes
+    plain: bytes
+
+
+def encode(
+    value: Any,
+    kind: Any,
+    what: str,
+    limit: int = VALUE_BYTES_MAX,
+    kept: Kept | None = None,
+    use: Use = Use.VALUE,
+) -> bytes:
     """Raises `SerializationError` unless the value would be equal after it is read as a `kind` (PV-1).
 
     `what` names the value in that error. `kept` is from the `decode_state` that has returned the value.
@@ -74,19 +118,32 @@ def encode(value: Any, kind: Any, what: str, limit: int = VALUE_BYTES_MAX, kept:
             return _encoded(value, what, limit)
     if kind is float and type(value) is int and value.bit_length() <= 53:
         return packed(float(value))
-    data, names, are_needed, _ = _checked(value, kind, what, limit, kept)
-    if not are_needed and len(data) + len(names) > limit:
-        return data
-    return _within(limit, data + names, what)
+    checked = _checked(value, kind, what, limit, kept, use=use)
+    if not checked.needs_names and len(checked.data) + len(checked.names) > limit:
+        return checked.data
+    return _joined(checked.data, checked.names, checked.checksums(), limit, what)
 
 
 def encode_argument(value: Any, kind: Any, what: str) -> bytes:
     """Like `encode`, but adds names and details only where the value needs them.
 
-    The bytes of a call identify it among those with an idempotency key, so they must not vary needlessly.
+    Release 0.5.0 identifies a call with an idempotency key by these bytes, so they must not vary needlessly.
     """
-    data, names, are_needed, _ = _checked(value, kind, what, VALUE_BYTES_MAX, None)
-    return _within(VALUE_BYTES_MAX, data + names, what) if are_needed else data
+    return _within(VALUE_BYTES_MAX, _checked(value, kind, what, VALUE_BYTES_MAX, None).as_argument(), what)
+
+
+def encode_identified(value: Any, kind: Any, what: str) -> Argument:
+    """Like `encode_argument`, for a call with an idempotency key."""
+    check = partial(_checked, value, kind, what, VALUE_BYTES_MAX, None)
+    checked = check()
+    data = in_release_5 = in_release_4 = _within(VALUE_BYTES_MAX, checked.as_argument(), what)
+    # A value that an earlier release refused has no hash there.
+    with suppress(SerializationError):
+        if checked.trips[0].holders:
+            in_release_5 = check(report=_ignore, use=Use.RELEASE_5).as_argument()
+        if checked.needs_names:
+            in_release_4 = check(has_room=False).as_argument()
+    return Argument(data, packed(identity_of(checked.stored)), in_release_5, in_release_4, checked.data)
 
 
 def encode_untyped(value: Any, what: str) -> bytes:
@@ -95,7 +152,10 @@ def encode_untyped(value: Any, what: str) -> bytes:
         return encode(value, type(value), what)
     data = _encoded(value, what)
     attributes: dict[int, dict[str, str]] = {}
-    _check_parts(value, what, attributes)
+    sums: Counter[str] = Counter()
+    for checked in _checked_parts(value, what):
+        attributes.update(checked.trips[0].attributes)
+        sums.update(checked.checksums())
     stored = with_names(value, unpacked(data))
     add_attributes(stored, attributes)
     # Even an empty table tells the receiver something: that every part is a plain value.
@@ -104,7 +164,7 @@ def encode_untyped(value: Any, what: str) -> bytes:
         drop_details(stored)
         names = packed(table_of(stored))
         report_losses(what, [NO_ROOM])
-    return _within(VALUE_BYTES_MAX, data + names, what)
+    return _joined(data, names, {key: it % CHECKSUMS for key, it in sums.items()}, VALUE_BYTES_MAX, what)
 
 
 def encode_whole(value: Any, kind: Any) -> bytes:
@@ -119,8 +179,8 @@ def encode_whole(value: Any, kind: Any) -> bytes:
 
 def encode_on_trial(value: Any, kind: Any, limit: int) -> bytes:
     """Like `encode`, but logs no loss, for a caller that compares the result itself and has other forms."""
-    checked = _checked(value, kind, "it", limit, None, report=lambda what, losses: None)
-    return _within(limit, checked.data + checked.names, "it")
+    checked = _checked(value, kind, "it", limit, None, report=_ignore, use=Use.TRIAL)
+    return _joined(checked.data, checked.names, checked.checksums(), limit, "it")
 
 
 def encode_signal(name: str, value: Any) -> bytes:
@@ -149,17 +209,17 @@ def decode(data: bytes, kind: Any, warn: Warn | None = None, *, is_output: bool 
     plain, end = _read(data, 0)
     if kind is Any or (type(plain) is kind and kind in SCALARS and end == len(data)):
         return plain
-    stored, has_names = _with_names(plain, data[end:])
-    rules = STORED_WITH_NAMES if has_names else OUTPUT_WITHOUT_NAMES if is_output else STORED_IN_FORMAT_1
-    return _read_stored(stored, kind, Reading(rules), warn)
+    stored = _with_names(plain, data[end:])
+    without_names = OUTPUT_WITHOUT_NAMES if is_output else STORED_IN_FORMAT_1
+    return _read_stored(stored, kind, Reading(STORED_WITH_NAMES if stored.has_names else without_names), warn)
 
 
 def decode_argument(data: bytes, kind: Any) -> Any:
     """Reads what `encode_argument` has written, where a lack of names is no sign of format 1 (PV-4)."""
     if kind is Any:
         return unpacked(data)
-    stored, has_names = _stored(data)
-    return _read_stored(stored, kind, Reading(Rules(has_names, is_accepted=True)), None)
+    stored = _stored(data)
+    return _read_stored(stored, kind, Reading(Rules(stored.has_names, is_accepted=True)), None)
 
 
 def decode_sent(
@@ -178,22 +238,31 @@ def decode_input(
     data: bytes, kind: Any, *, is_new: bool, warn: Warn | None = None, is_output: bool = False
 ) -> tuple[Any, Kept | None]:
     """Like `decode_sent`, and also returns what `encode` has to keep if the workflow continues as new."""
-    stored, has_names = _stored(data)
-    is_accepted = has_names if is_output else not is_new
-    reading = Reading(Rules(has_names, is_sent=True, is_new=is_new, is_accepted=is_accepted))
-    value = reader_of(kind)(stored, reading)
-    if warn is not None:
-        for doubt in dict.fromkeys(reading.doubts):
-            warn(doubt)
+    stored = _stored(data)
+    is_accepted = stored.has_names if is_output else not is_new
+    reading = Reading(Rules(stored.has_names, is_sent=True, is_new=is_new, is_accepted=is_accepted))
+    value = _read_stored(stored, kind, reading, warn or _ignore)
     # The further keys of JSON are no fields of another release.
-    return value, Kept.of(reading.records) if has_names else None
+    return value, Kept.of(reading.records) if stored.has_names else None
 
 
 def decode_state(data: bytes, kind: Any) -> tuple[Any, Kept | None]:
     """Like `decode`, and also returns the stored fields that the code does not know, for `encode` (PV-3)."""
-    stored, has_names = _stored(data)
-    reading = Reading(STORED_WITH_NAMES if has_names else STORED_IN_FORMAT_1)
+    stored = _stored(data)
+    reading = Reading(STORED_WITH_NAMES if stored.has_names else STORED_IN_FORMAT_1)
     return _read_stored(stored, kind, reading, None), Kept.of(reading.records)
+
+
+def default_state(kind: Any) -> Any:
+    """Constructs a state, and notes its attributes as if it had been read."""
+    state = kind()
+    # Writing the state will report what is wrong with it, unless a method mends that.
+    with suppress(Exception):
+        trip = _checked(state, kind, "it", VALUE_BYTES_MAX, None, has_room=False).trips[0]
+        _note_read(trip.reading)
+        for record, rebuilt in trip.holders:
+            pass_origin(rebuilt, record)
+    return state
 
 
 def problem_of(error: Exception, kind: Any) -> str:
@@ -260,6 +329,7 @@ def copied(value: Any, copies: dict[int, Any]) -> Any:
     elif (fields := _fields(value)) is not None:
         copy = copies[id(value)] = shallow_copy(value)
         waive_for(copy, waived_for(value))
+        pass_origin(value, copy)
         for name, it in fields.items():
             object.__setattr__(copy, name, copied(it, copies))
     else:
@@ -267,11 +337,21 @@ def copied(value: Any, copies: dict[int, Any]) -> Any:
     return copy
 
 
-def _read_stored(stored: Any, kind: Any, reading: Reading, warn: Warn | None) -> Any:
-    value = reader_of(kind)(stored, reading)
+def _read_stored(stored: _Stored, kind: Any, reading: Reading, warn: Warn | None) -> Any:
+    value = reader_of(kind)(stored.value, reading)
+    if reading.records:
+        reading.doubts += doubts_about(stored.checksums, _note_read(reading), reading.has_waived)
     for doubt in dict.fromkeys(reading.doubts):
         (warn or _log_once)(doubt)
     return value
+
+
+def _note_read(reading: Reading) -> dict[str, int]:
+    return note_read(it.value for it in reading.records)
+
+
+def _ignore(*_: Any) -> None:
+    pass
 
 
 @lru_cache(maxsize=1024)
@@ -286,14 +366,20 @@ def _reported(what: str, problem: str) -> list[str]:
     return []
 
 
-def _stored(data: bytes) -> tuple[Any, bool]:
-    """Returns the stored value, and whether the names of classes have followed it."""
+def _stored(data: bytes) -> _Stored:
     plain, end = _read(data, 0)
     return _with_names(plain, data[end:])
 
 
-def _with_names(plain: Any, rest: bytes) -> tuple[Any, bool]:
-    return (with_table(plain, unpacked(rest)), True) if rest else (plain, False)
+def _with_names(plain: Any, rest: bytes) -> _Stored:
+    table = unpacked(rest) if rest else {}
+    return _Stored(with_table(plain, table) if table else plain, bool(rest), table.get("derived", {}))
+
+
+def _joined(data: bytes, names: bytes, checksums: dict[str, int], limit: int, what: str) -> bytes:
+    """Adds the checksums to the names if there is room for them."""
+    longer = packed({**unpacked(names), "derived": checksums}) if checksums else names
+    return _within(limit, data + (longer if len(data) + len(longer) <= limit else names), what)
 
 
 def _checked(
@@ -304,6 +390,7 @@ def _checked(
     kept: Kept | None,
     has_room: bool = True,
     report: Callable[[str, list[Mismatch]], None] = report_losses,
+    use: Use = Use.VALUE,
 ) -> _Checked:
     """A value that fits the limit only without its details is stored without them."""
     given = value, kind, what, limit, kept
@@ -319,9 +406,10 @@ def _checked(
             if not has_room:
                 drop_details(stored)
             data = data if kept is None else _encoded(stored, what, limit)
-            trips.append(trip := RoundTrip(value, stored, reader_of(kind), GOING_IN, may_add=has_room))
+            trips.append(trip := RoundTrip(value, stored, reader_of(kind), GOING_IN, has_room, use))
             if trip.has_same_types:
                 break
+            _note_read(trip.reading)
             value, kept = trip.rebuilt, kept and kept.after(trip.reading.records)
     except Mismatch as error:
         raise SerializationError(f"{what} cannot be stored as {_type_text(kind)}: {error}") from None
@@ -337,27 +425,24 @@ def _checked(
     for it in trips:
         if it.losses and has_room:
             report(what, it.losses)
-    return _Checked(data, names, trip.reading.needs_names, trips[0].attributes)
+    return _Checked(data, names, trip.reading.needs_names, stored, trips)
 
 
-def _check_parts(value: Any, what: str, attributes: dict[int, dict[str, str]]) -> None:
-    """Checks the records and times in a container against their classes, and numbers against their limit.
-
-    It adds what has to be stored of the records to `attributes`.
-    """
+def _checked_parts(value: Any, what: str) -> Iterator[_Checked]:
+    """Checks the records and times in a container against their classes, and numbers against their limit."""
     is_wide = type(value) is int and value.bit_length() > 63
     if is_wide or _fields(value) is not None or (type(value) in (datetime, time) and value.tzinfo):
         try:
             reader_of(type(value))
         except TypeError:
             return  # Its annotations cannot be resolved, but the receiver may have a class of its own.
-        attributes.update(_checked(value, type(value), what, VALUE_BYTES_MAX, None).attributes)
+        yield _checked(value, type(value), what, VALUE_BYTES_MAX, None)
     elif isinstance(value, Mapping):
         times = [key for key in value if type(key) in (datetime, time)]
-        _check_parts([*times, *value.values()], what, attributes)
+        yield from _checked_parts([*times, *value.values()], what)
     elif isinstance(value, COLLECTIONS):
         for it in value:
-            _check_parts(it, what, attributes)
+            yield from _checked_parts(it, what)
 
 
 def _encoded(value: Any, what: str, limit: int = VALUE_BYTES_MAX) -> bytes:

@@ -15,7 +15,16 @@ from copy import deepcopy
 from functools import partial
 from typing import Any, Callable, NamedTuple, get_args, get_origin
 
-from .._durable.classes import PLAIN, UNIONS, hints_of, is_model, is_record, name_of, past_of
+from .._durable.classes import (
+    PLAIN,
+    UNIONS,
+    declared_attributes,
+    hints_of,
+    is_model,
+    is_record,
+    name_of,
+    past_of,
+)
 from .._durable.comparison import SETS, RoundTrip, is_same
 from .._durable.kept import Kept
 from .._durable.names import VALUE, bare, table_of, with_names, with_table
@@ -237,11 +246,13 @@ def _dataclass(kind: Any, owner: StateCodec) -> Codec:
     codecs: dict[str, Codec] = {}
     past = past_of(kind)
     parameters = {field.name for field in dataclasses.fields(kind) if field.init}
+    transient = [name for name, is_stored in declared_attributes(kind).items() if not is_stored]
+    known = {*transient, *(field.name for field in dataclasses.fields(kind))}
 
     def dump(value: Any) -> Any:
         attributes, stored = getattr(_exactly(kind, value), "__dict__", codecs), {}
-        if not attributes.keys() <= codecs.keys():
-            raise Mismatch(f"is no field of {kind.__name__}", f".{min(attributes.keys() - codecs.keys())}")
+        if not attributes.keys() <= known:
+            raise Mismatch(f"is no field of {kind.__name__}", f".{min(attributes.keys() - known)}")
         try:
             for name, codec in codecs.items():
                 stored[name] = codec.dump(getattr(value, name))

@@ -49,6 +49,10 @@ class Account:
             raise NotCovered(cents - self.cents)
         self.cents -= cents
 
+    def book(self, booking: Booking) -> int:
+        self.bookings.append(booking)
+        return len(self.bookings)
+
     async def statement(self) -> list[Booking]:
         return self.bookings
 

@@ -69,6 +69,15 @@ class Entities(WithJournal):
         self.assertEqual((len(bookings), bookings[-1]), (41, Booking("tea", Decimal("0.05"))))
         self.assertEqual(Account.at("nobody").statement(), [])
 
+    def test_a_repeat_of_a_call_is_known_by_the_values_of_its_fields(self):
+        book = Account.at("repeating").book
+        first, plain, later = (Booking("tea", Decimal(1)) for _ in range(3))
+        first.received, later.received = 1, 2
+        for key, bookings, count in [("a", (first, plain, later), 1), ("b", (plain, later), 2)]:
+            self.assertEqual({book.call_once(key, it) for it in bookings}, {count})
+        with self.assertRaisesRegex(mobula.EntityError, "different request, so this one has no effect"):
+            book.call_once("a", Booking("jam", Decimal(1)))
+
     def test_a_method_that_fails_stores_and_sends_nothing(self):
         account = Account.at("careful")
         for call, argument, why in [
