@@ -16,6 +16,7 @@ from mobula._durable.flow import Flow
 from mobula._durable.guards import install_guards
 from mobula._durable.loop import log
 from mobula._durable.steps import Options
+from mobula._durable.workflows import Workflow
 
 install_guards()
 
@@ -230,6 +231,24 @@ class Replays(unittest.TestCase):
             self.assertEqual(run.waits_for()[1:], ["report"])
             run.finish_named("report")
             self.assertIn("Completed", run.end)
+
+    def test_a_child_that_is_left_open_stays_so_in_a_replay_that_has_its_output(self):
+        """PWC-1"""
+
+        async def code(flow):
+            try:
+                return await asyncio.wait_for(flow.child(Workflow("pay/1"), 500), 5)
+            except asyncio.TimeoutError:
+                await step(flow, "page")
+                return flow.unknown_outcomes
+
+        run = Run(code, [{"Output": {"step": 1, "value": b""}}])
+        self.assertEqual((run.steps, run.withdrawn), (["timer", "pay/1"], [2]))
+        run.tell({"LeftOpen": {"step": 2}})
+        run.finish_named("pay/1")
+        run.finish_named("page")
+        replay = Run(code, run.events, ["sleep", "pay/1", "page"], run.patches)
+        self.assertEqual([values.decode(it.end["Completed"], list) for it in (run, replay)], [["pay/1"]] * 2)
 
     def test_no_further_payment_begins_after_the_function_has_failed(self):
         async def pay_all(flow):

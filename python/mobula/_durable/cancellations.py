@@ -4,7 +4,7 @@ Invariants:
 - **PWC-1** A task that is cancelled while it awaits a `once` step, a call of an entity or a child gets the
   real outcome of that first, if it has begun. The cancellation follows where the task next waits for
   anything but a clean-up that has begun since. It is made again to the task that it was meant for, which may
-  await this one.
+  await this one. A child that waits for an operator gives no outcome, and the node warns of that.
 - **PWC-2** If such an output goes to a task whose own result nobody gets, the workflow has a warning.
 """
 

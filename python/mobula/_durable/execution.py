@@ -75,6 +75,8 @@ class Execution:
         self.end: Serialized | None = None
         #: The steps that the node has cancelled. Their tasks learn of it after the function itself.
         self.held: list[asyncio.Future[Any]] = []
+        #: The kinds of the cancelled children that were left behind because they wait for an operator.
+        self.unknown_outcomes: list[str] = []
         self.cancellations = Cancellations(self)
         self.is_cancelled = self.is_cancel_due = self.is_closing = False
 
@@ -249,6 +251,8 @@ class Execution:
         if step > self.reached:
             self.end = "Diverged"
         self.loop.now = max(self.loop.now, (fields.get("elapsed_ms") or 0) / 1_000)
+        if outcome == "LeftOpen" and not (step in self.open and self.open[step].is_withdrawn):
+            return
         self.bodies.pop(step, None)
         found = self.open.pop(step, None)
         if found is None:
@@ -272,6 +276,9 @@ class Execution:
                     f"its code has changed: step {number} ({step.location}) has an output that is {problem}",
                     f"deploy the code that began it, or use `mobula flows fork --from {number}`",
                 )
+        elif outcome == "LeftOpen":
+            self.unknown_outcomes.append(step.name)
+            future.cancel()
         elif outcome == "StepCancelled" and step.is_withdrawn:
             future.cancel()
         elif outcome == "StepCancelled" and self.is_cancelled:

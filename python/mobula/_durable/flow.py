@@ -55,7 +55,7 @@ class Flow:
 
     Each method returns a coroutine, and any number of them can run at a time with `asyncio.gather`,
     `asyncio.wait` or tasks. Cancelling one cancels its step. A `once` step, a call of an entity or a child
-    that has begun gives its outcome first.
+    that has begun gives its outcome first, unless it is among the `unknown_outcomes`.
     """
 
     def __init__(self, execution: Execution, options: Options) -> None:
@@ -65,6 +65,15 @@ class Flow:
     def id(self) -> str:
         """The id of this workflow."""
         return self._execution.id
+
+    @property
+    def unknown_outcomes(self) -> list[str]:
+        """The kinds of the children that were cancelled, as by a timeout, and may yet have their effect.
+
+        The code has gone on without them, because they wait for an operator. Look here before you repeat
+        the work of a child in another way.
+        """
+        return list(self._execution.unknown_outcomes)
 
     def options(
         self,

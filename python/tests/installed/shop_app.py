@@ -174,6 +174,37 @@ async def impatient(flow, folder):
     return "done"
 
 
+async def nested_doubt(flow, folder):
+    return await flow.child(case, ("doubt", folder))
+
+
+async def payment(flow, folder):
+    return await flow.options(once=True).step(note, folder, "pay")
+
+
+async def give_up(flow, folder, name):
+    """Gives its child no more time once it gets a signal."""
+    child = asyncio.ensure_future(flow.child(case, (name, folder)))
+    await flow.signal("enough")
+    try:
+        return await asyncio.wait_for(child, 0.01)
+    except asyncio.TimeoutError:
+        await flow.step(note, folder, "page")
+        return flow.unknown_outcomes
+
+
+async def gives_up_doubt(flow, folder):
+    return await give_up(flow, folder, "doubt")
+
+
+async def gives_up_nested_doubt(flow, folder):
+    return await give_up(flow, folder, "nested_doubt")
+
+
+async def gives_up_payment(flow, folder):
+    return await give_up(flow, folder, "payment")
+
+
 async def timeouts(flow, folder):
     began = await flow.now()
     try:

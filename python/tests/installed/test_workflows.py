@@ -108,6 +108,33 @@ class Workflows(TestCase):
         run.signal("enough")
         self.assertEqual((run.result(PATIENCE_S), notes(self.folder)), ("done", ["asleep", "woken"]))
 
+    def test_a_timeout_leaves_a_child_behind_that_waits_for_an_operator_and_says_so(self):
+        """DSO-1"""
+
+        def stuck_below(parent):
+            return [it.id for it in mobula.list_workflows(status="stuck") if it.id.startswith(f"{parent}/")]
+
+        for pages, name in enumerate(["gives_up_doubt", "gives_up_nested_doubt"], 1):
+            run = self.start(name)
+            eventually(lambda name=name: stuck_below(name))
+            (child,) = stuck_below(name)
+            run.signal("enough")
+            eventually(lambda pages=pages: notes(self.folder) == ["page"] * pages)
+            eventually(lambda run=run: run.status().status == "waiting")
+            self.assertRegex(run.status().reason, "without step .* whose outcome is open")
+            self.assertEqual(self.flows("settle", child, "--done", "7").returncode, 0)
+            self.assertEqual(run.result(PATIENCE_S), ["shop.case/1"])
+
+    def test_a_timeout_waits_for_a_child_whose_payment_is_running(self):
+        """DSO-1"""
+        (self.folder / "hold pay").touch()
+        run = self.start("gives_up_payment")
+        eventually(lambda: notes(self.folder) == ["pay"])
+        run.signal("enough")
+        self.assertRaises(mobula.GetTimeoutError, run.result, timeout=1)
+        (self.folder / "hold pay").unlink()
+        self.assertEqual((run.result(PATIENCE_S), run.status().reason), ("pay", ""))
+
     def test_a_cancelled_workflow_cleans_up_after_its_child(self):
         run = self.start("parent")
         eventually(lambda: notes(self.folder) == ["asleep"])

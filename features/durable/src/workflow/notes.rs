@@ -13,6 +13,7 @@ const WARNING: &str = "\0warning:";
 const SEED: &str = "\0seed:";
 const DEADLINE: &str = "\0deadline:";
 const ARGUMENTS: &str = "\0arguments:";
+const LEFT_OPEN: &str = "\0left open";
 
 pub(super) enum Note<'a> {
     Warning(&'a str),
@@ -22,6 +23,8 @@ pub(super) enum Note<'a> {
     Deadline(Millis),
     /// The arguments of a step that is in doubt.
     Arguments(&'a str),
+    /// The code has cancelled the child of a step, and goes on although that child waits for an operator.
+    LeftOpen,
 }
 
 impl<'a> Note<'a> {
@@ -32,6 +35,7 @@ impl<'a> Note<'a> {
             .or_else(|| patch.strip_prefix(SEED).map(Self::Seed))
             .or_else(|| patch.strip_prefix(DEADLINE)?.parse().ok().map(Self::Deadline))
             .or_else(|| patch.strip_prefix(ARGUMENTS).map(Self::Arguments))
+            .or_else(|| (patch == LEFT_OPEN).then_some(Self::LeftOpen))
     }
 
     /// Returns the entry for a note that comes before this step.
@@ -41,6 +45,7 @@ impl<'a> Note<'a> {
             Self::Seed(seed) => format!("{SEED}{seed}"),
             Self::Deadline(at) => format!("{DEADLINE}{at}"),
             Self::Arguments(text) => format!("{ARGUMENTS}{text}"),
+            Self::LeftOpen => LEFT_OPEN.to_owned(),
         };
         Entry::Patched { name, step }
     }

@@ -4,7 +4,8 @@
 //! step. A step therefore costs one commit, and after a crash it is known which bodies may have run.
 //!
 //! Invariant **DSO-1**: a cancellation is a request. A `once` step, a call of an entity or a child that may have had its
-//! effect goes on until it has its real outcome, or is in doubt. Only an operator gives it up.
+//! effect goes on until it has its real outcome, or is in doubt. Only an operator gives it up. Code that has cancelled a
+//! child goes on, with a warning, once that child waits for an operator.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -15,6 +15,7 @@
 //!   that were stored before and after its deadline. This also holds after an outage, when all are due.
 
 mod bodies;
+mod children;
 pub(crate) mod entities;
 mod pool;
 mod protocol;

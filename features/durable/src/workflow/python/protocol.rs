@@ -127,6 +127,10 @@ pub(super) enum Told {
     StepCancelled {
         step: u32,
     },
+    /// The child of this withdrawn step waits for an operator.
+    LeftOpen {
+        step: u32,
+    },
     Cancelled,
     /// No earlier run of the code has got the events that follow.
     Live,
@@ -309,7 +313,7 @@ impl Told {
                 text.len() + exception.as_ref().map_or(0, |it| it.len())
             }
             Self::OverBudget { text, .. } => text.len(),
-            Self::StepCancelled { .. } | Self::Cancelled | Self::Live => 0,
+            Self::StepCancelled { .. } | Self::LeftOpen { .. } | Self::Cancelled | Self::Live => 0,
         }
     }
 }

@@ -244,7 +244,7 @@ impl<'a> OpenSteps<'a> {
                 }
                 Action::Child { input } => {
                     step.start_child(&site.name, Ok(input)).await;
-                    drop(execution.child_result(number).await);
+                    Box::pin(step.await_child()).await;
                 }
                 Action::Retired => execution.retire(number).await,
                 Action::Now => {

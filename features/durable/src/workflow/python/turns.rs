@@ -139,6 +139,7 @@ impl<'a> Turns<'a> {
             let told = match *event {
                 Event::Finished(step) if self.abandoned.contains(&step) => None,
                 Event::Finished(step) => Told::of(history, step),
+                Event::LeftOpen(step) => Some(Told::LeftOpen { step }),
                 Event::Cancelled => Some(Told::Cancelled),
             };
             bytes += told.as_ref().map_or(0, Told::size);
