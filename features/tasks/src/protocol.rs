@@ -22,6 +22,8 @@ pub(crate) const REJOIN_PAUSE: Duration = Duration::from_millis(20);
 
 /// How the cause ends if the process of an actor was ended from outside.
 pub(crate) const WAS_KILLED: &str = "was killed";
+/// The cause that a weak handle gets once its actor is no longer needed. Other nodes compare this text.
+pub(crate) const LAST_HANDLE: &str = "it has ended with its last handle";
 
 /// The messages of a lease, and of a Python actor.
 #[derive(Debug, Serialize, Deserialize)]

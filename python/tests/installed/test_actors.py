@@ -1,8 +1,10 @@
 """Actors on one node."""
 
 import asyncio
+import io
 import os
 import threading
+from contextlib import redirect_stderr
 
 import mobula
 
@@ -61,6 +63,61 @@ class Actors(WithNode):
         eventually(lambda: has_ended(pid))
         (self.folder / "gate").touch()
         self.assertEqual(get(answer), "answered")
+
+    def test_the_calls_of_an_actor_that_ends_in_order_are_finished(self):
+        # TO-5
+        def write(folder, number):
+            eventually((folder / "gate").exists)
+            with open(folder / "written", "a") as file:
+                file.write(str(number))
+
+        def send(folder):
+            helper = Counter.remote()
+            pid = get(helper.call.remote(os.getpid))
+            for number in range(3):
+                helper.call.remote(write, folder, number)
+            return os.getpid(), pid
+
+        for way in "handle", "exit":
+            (folder := self.folder / way).mkdir()
+            sender = Counter.remote()
+            pid, helper_pid = get(sender.call.remote(send, folder))
+            if way == "exit":
+                sender.call.remote(mobula.exit_actor)
+            else:
+                del sender
+            eventually(lambda pid=pid: has_ended(pid))
+            (folder / "gate").touch()
+            eventually(lambda pid=helper_pid: has_ended(pid))
+            self.assertEqual((folder / "written").read_text(), "012")
+
+    def test_calls_that_end_with_a_killed_sender_are_reported(self):
+        # TO-5
+        def send():
+            helper = Counter.remote()
+            get(helper.add.remote(0))
+            for _ in range(3):
+                helper.call.remote(lambda: threading.Event().wait())
+
+        sender = Counter.remote()
+        get(sender.call.remote(send))
+        with redirect_stderr(io.StringIO()) as errors:
+            mobula.kill(sender)
+            eventually(lambda: "3 calls, the first of Counter.call, were dropped" in errors.getvalue())
+
+    def test_the_death_of_a_caller_ends_a_chain_of_endless_calls(self):
+        # TO-5
+        def descend(depth, file):
+            if depth > 0:
+                get(Counter.remote().call.remote(descend, depth - 1, file))
+            file.write_text(str(os.getpid()))
+            threading.Event().wait()
+
+        first, file = Counter.remote(), self.folder / "pid"
+        first.call.remote(descend, 2, file)
+        eventually(lambda: file.exists() and file.read_text())
+        mobula.kill(first)
+        eventually(lambda: has_ended(int(file.read_text())))
 
     def test_the_call_of_a_task_is_finished_after_its_worker_has_been_retired(self):
         # TO-5

@@ -49,6 +49,8 @@ pub(super) enum Next {
     },
     /// Its result stays on another node, and can be computed again.
     Keep(Box<Recipe>),
+    /// It has ended with its actor, and nobody is left to get that error.
+    Dropped(Arc<Plan>),
 }
 
 impl Call {
@@ -85,8 +87,10 @@ impl Call {
                     Ok(call) => self = call,
                     Err(_) => {
                         // If the process has died, the worker may still have its last call to run.
-                        attempt.outcome(&self.recipe.plan.name).await;
-                        return Next::Nothing;
+                        return match attempt.outcome(&self.recipe.plan.name).await {
+                            Outcome::Lost(..) => Next::Dropped(self.recipe.plan),
+                            _ => Next::Nothing,
+                        };
                     }
                 },
             }
@@ -100,8 +104,8 @@ impl Call {
         self.conclude(outcome, actor)
     }
 
-    pub(super) fn fail(self, error: TaskError) {
-        self.finish(Finished::new(Err(error), Duration::ZERO));
+    pub(super) fn fail(self, error: TaskError) -> Next {
+        self.finish(Finished::new(Err(error), Duration::ZERO))
     }
 
     fn new(recipe: Recipe, _admission: OwnedSemaphorePermit) -> Box<Self> {
@@ -149,6 +153,10 @@ impl Call {
         let recipe = self.recipe;
         self.progress.finish(&result, took);
         let is_stored = result.as_ref().is_ok_and(|it| it.object().is_some() || it.has_parts());
+        let has_no_actor = matches!(result, Err(TaskError::ActorDied(_) | TaskError::Stopped));
+        if has_no_actor && self.successor.is_none() && recipe.result.is_unwanted() {
+            return Next::Dropped(recipe.plan);
+        }
         let result = result.map_err(|error| match error {
             TaskError::ActorDied(why) if recipe.replacements > 0 => {
                 TaskError::Lost(format!("its node is gone, and so is its actor: {why}"))

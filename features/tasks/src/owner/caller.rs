@@ -15,12 +15,12 @@
 //! - **TO-4** The offer of a channel stays in flight until its channel has ended on both sides. A call
 //!   that is handed over takes its place there, so TO-2 and TO-3 hold for that call too.
 //! - **TO-5** Calls keep their actor alive only while somebody has the [`Caller`], or waits for one of them.
-//!   A worker that is retired after its tasks has not died, so its calls still count as awaited.
+//!   The calls of a process that has ended in order still count as awaited. Calls that end with their actor,
+//!   and whose error nobody gets, are reported.
 //! - **TO-6** A call whose result is lost keeps its number, so it runs before those that wait for that result.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
@@ -39,7 +39,7 @@ use super::recipes::Cost;
 use crate::error::TaskError;
 use crate::limits::ACTOR_CALLS_MAX;
 use crate::line::Line;
-use crate::protocol::{LeaseRef, REJOIN_PAUSE};
+use crate::protocol::{JobMsg, LAST_HANDLE, LeaseRef, REJOIN_PAUSE};
 use crate::stats::Stats;
 use crate::value::Value;
 
@@ -56,6 +56,14 @@ pub(crate) struct Offer {
     waiter: Waiter,
 }
 
+/// How the process of a [`Caller`] has ended, unless it has died (TO-5).
+pub(crate) enum Farewell {
+    /// It was a worker that was no longer needed, or an actor that has moved or has ended itself.
+    Orderly,
+    /// It was an actor that was stopped between its calls. Only its creator knows why, which this weak handle asks.
+    Stopped(Handle),
+}
+
 /// The receiving side of a [`Caller`].
 struct CallQueue<'a> {
     owner: Arc<Owner>,
@@ -65,21 +73,22 @@ struct CallQueue<'a> {
     unsent: BTreeMap<u64, Box<Call>>,
     /// Each yields a finished call once its result is lost.
     finished: FuturesUnordered<BoxFuture<'static, Option<Box<Call>>>>,
+    dropped: Vec<Arc<Plan>>,
 }
 
 impl Caller {
-    /// `is_retired` says, once the caller is gone, whether its calls are to be finished all the same.
-    pub(crate) fn new(owner: Arc<Owner>, actor: Handle, is_retired: Arc<AtomicBool>) -> Self {
+    pub(crate) fn new(owner: Arc<Owner>, actor: Handle, farewell: Arc<OnceLock<Farewell>>) -> Self {
         let ((queue, new), (waiter, abandoned)) = (mpsc::unbounded_channel(), oneshot::channel());
         tokio::spawn(async move {
-            let (actor, unsent, finished) =
-                (Mutex::new(actor), BTreeMap::new(), Default::default());
-            let calls = CallQueue { owner: owner.clone(), actor: &actor, new, unsent, finished };
+            let (actor, (unsent, finished, dropped)) = (Mutex::new(actor), Default::default());
+            let mut calls =
+                CallQueue { owner: owner.clone(), actor: &actor, new, unsent, finished, dropped };
             tokio::select! {
                 biased;
                 () = calls.serve() => {}
-                () = Box::pin(let_go(&owner, &actor, abandoned, &is_retired)) => {}
+                () = Box::pin(let_go(&owner, &actor, abandoned, &farewell)) => {}
             }
+            Box::pin(report_dropped(&calls.dropped)).await;
         });
         Self { queue, waiter: Arc::new(waiter) }
     }
@@ -135,8 +144,8 @@ impl Offer {
 
 impl CallQueue<'_> {
     /// Runs until the [`Caller`] has been dropped and all its calls have ended.
-    async fn serve(mut self) {
-        while !(self.unsent.is_empty() && self.new.is_closed() && self.new.is_empty()) {
+    async fn serve(&mut self) {
+        while !self.is_done() {
             let actor = self.actor.lock().clone();
             let joined = self.owner.join(&actor).await;
             drop(actor);
@@ -145,8 +154,14 @@ impl CallQueue<'_> {
                 Err(error) => return self.fail_all(error).await,
             }
             // The run that has returned a call may still be the one that `join` finds.
-            tokio::time::sleep(REJOIN_PAUSE).await;
+            if !self.is_done() {
+                tokio::time::sleep(REJOIN_PAUSE).await;
+            }
         }
+    }
+
+    fn is_done(&self) -> bool {
+        self.unsent.is_empty() && self.new.is_closed() && self.new.is_empty()
     }
 
     /// Returns when a call has come back and no other is in flight (TO-2), or when all work is done.
@@ -167,6 +182,7 @@ impl CallQueue<'_> {
                     line.note_end(position);
                     match next {
                         Next::Nothing => {}
+                        Next::Dropped(plan) => self.dropped.push(plan),
                         Next::Back { call, may_resume } => {
                             line.note_return(position, may_resume);
                             self.unsent.insert(call.recipe.number, call);
@@ -220,36 +236,71 @@ impl CallQueue<'_> {
                     recipe.cost = Cost::of(&values);
                     return Some((first.remove(), values));
                 }
-                Err(error) => first.remove().fail(error),
+                Err(error) => drop(first.remove().fail(error)),
             }
         }
     }
 
     /// Fails the waiting calls and all later ones, because the actor has ended for good.
-    async fn fail_all(mut self, error: TaskError) {
+    async fn fail_all(&mut self, error: TaskError) {
         self.finished.clear();
-        self.unsent.into_values().for_each(|call| call.fail(error.clone()));
+        let mut fail = |call: Box<Call>| {
+            if let Next::Dropped(plan) = call.fail(error.clone()) {
+                self.dropped.push(plan);
+            }
+        };
+        std::mem::take(&mut self.unsent).into_values().for_each(&mut fail);
         while let Some(call) = self.new.recv().await {
-            call.fail(error.clone());
+            fail(call);
         }
     }
 }
 
-/// Replaces the handle of a queue with a weak one, once nobody waits for its calls (TO-5). Never returns.
+/// Replaces the handle of a queue with a weak one, once nobody waits for its calls (TO-5). Returns only if the
+/// node stops before the calls of a process that has ended in order have finished.
 async fn let_go(
     owner: &Owner,
     actor: &Mutex<Handle>,
     abandoned: oneshot::Receiver<()>,
-    is_retired: &AtomicBool,
+    farewell: &OnceLock<Farewell>,
 ) {
     let _ = abandoned.await;
-    if !is_retired.load(Ordering::Acquire) {
-        let strong = actor.lock().clone();
-        if let Some(weak) = owner.weak_handle(strong).await {
-            *actor.lock() = weak;
+    let is_orderly = match farewell.get() {
+        Some(Farewell::Stopped(itself)) => {
+            matches!(owner.resolve(itself, 0).await, Err(TaskError::ActorDied(why)) if why == LAST_HANDLE)
         }
+        farewell => farewell.is_some(),
+    };
+    if is_orderly {
+        let mut stop = owner.workers.subscribe();
+        // The owner has the sender, so this cannot fail.
+        let _ = stop.wait_for(|should_end| *should_end).await;
+        return tracing::warn!(
+            target: "mobula::tasks",
+            "the node stops, so calls that an actor or a task has sent before its end may be dropped"
+        );
+    }
+    let strong = actor.lock().clone();
+    if let Some(weak) = owner.weak_handle(strong).await {
+        *actor.lock() = weak;
     }
     std::future::pending().await
+}
+
+/// Tells the driver. The log has no warning, because it is usual for calls to end with their driver.
+async fn report_dropped(calls: &[Arc<Plan>]) {
+    let Some(Plan { name, job, .. }) = calls.first().map(Arc::as_ref) else { return };
+    let calls = match calls.len() {
+        1 => format!("a call of {name} was"),
+        count => format!("{count} calls, the first of {name}, were"),
+    };
+    let text =
+        format!("{calls} dropped or cut short, because both the sender and the actor have ended");
+    tracing::info!(target: "mobula::tasks", "{text}");
+    if let Some(job) = job {
+        // The first byte stands for standard error. A driver that has ended needs no report.
+        let _ = job.call(|shown| JobMsg::Output(format!("2mobula: {text}\n").into(), shown)).await;
+    }
 }
 
 /// The queue deals with an argument that has failed, and with a call that was cancelled.

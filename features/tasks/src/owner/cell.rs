@@ -199,6 +199,10 @@ impl Publisher {
         self.0.until(|state| state.is_unwanted.then_some(())).await;
     }
 
+    pub(crate) fn is_unwanted(&self) -> bool {
+        self.0.state.lock().is_unwanted
+    }
+
     /// Gives the reason why a lost value will not be replaced.
     pub(crate) fn seal(self, why: &'static str) {
         self.0.state.lock().sealed = Some(why);

@@ -34,7 +34,7 @@ use crate::value::{Data, Value};
 /// One Python process. Dropping it cancels the tasks that no other process refers to.
 pub(super) struct Client {
     owner: Arc<Owner>,
-    outbox: Arc<Outbox>,
+    pub(super) outbox: Arc<Outbox>,
     jobs: Jobs,
     plans: HashMap<u64, Result<Arc<Plan>, TaskError>>,
     callers: HashMap<u64, Caller>,
@@ -218,7 +218,7 @@ impl Client {
         if self.cancelled.contains(&id) || actor.is_cancelled() {
             return Err(TaskError::killed());
         }
-        let new = || Caller::new(self.owner.clone(), actor, self.outbox.is_retired.clone());
+        let new = || Caller::new(self.owner.clone(), actor, self.outbox.farewell.clone());
         Ok(self.callers.entry(id).or_insert_with(new).clone())
     }
 

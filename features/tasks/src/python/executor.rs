@@ -25,6 +25,8 @@ use crate::failures::Failure;
 use crate::host::{ABANDONED_AFTER, Executor, Grant, Order, Role};
 use crate::limits::{CANCEL_GRACE, RECALL_AFTER};
 use crate::line::BrokenLines;
+use crate::owner::caller::Farewell;
+use crate::owner::handle::Handle;
 use crate::protocol::{Assignment, AttemptId, CancelMode, Report, WAS_KILLED};
 use crate::timeline::Lane;
 use crate::value::Value;
@@ -133,12 +135,23 @@ impl Python {
         }
     }
 
-    /// Serves the calls of an actor, and returns how its run has ended.
-    pub(crate) async fn serve_actor(mut self, checkpoints: Checkpoints) -> Exit {
+    /// Serves the calls of an actor, and returns how its run has ended. `itself` is a weak handle to it.
+    pub(crate) async fn serve_actor(
+        mut self,
+        checkpoints: Checkpoints,
+        itself: Option<Handle>,
+    ) -> Exit {
         self.checkpoints = Some(checkpoints);
-        let Err(death) = self.run().await else { return Exit::Drained };
+        let Err(death) = self.run().await else {
+            self.worker.outbox.farewell.get_or_init(|| Farewell::Orderly);
+            return Exit::Drained;
+        };
         if matches!(death, Death::Dismissed(_)) {
             self.recall_calls().await;
+            // An actor that loses its last handle during a call goes down with a caller that has died.
+            if let Some(itself) = itself.filter(|_| self.attempts.is_empty()) {
+                self.worker.outbox.farewell.get_or_init(|| Farewell::Stopped(itself));
+            }
         }
         let checkpoints = self.checkpoints.take();
         let is_crash = !matches!(death, Death::Dismissed(_));

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::os::fd::AsRawFd;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes};
@@ -17,6 +17,7 @@ use super::frames::Notice;
 use super::socket::Sender;
 use crate::error::TaskError;
 use crate::owner::Owner;
+use crate::owner::caller::Farewell;
 use crate::owner::handle::Handle;
 use crate::value::{Token, Value};
 
@@ -31,8 +32,8 @@ pub(crate) struct Outbox {
     pub(crate) actor: OnceLock<ActorId>,
     /// If that is attached, the node that has created it, and its secret.
     pub(crate) creator: OnceLock<(NodeId, Secret)>,
-    /// Whether the process has run tasks, and was asked to end because it was no longer needed.
-    pub(crate) is_retired: Arc<AtomicBool>,
+    /// Stays empty if the process dies.
+    pub(crate) farewell: Arc<OnceLock<Farewell>>,
     next_id: AtomicU64,
     unsent: Mutex<Vec<u8>>,
     filled: Notify,
@@ -59,7 +60,7 @@ impl Outbox {
             loans: Mutex::default(),
             actor: OnceLock::new(),
             creator: OnceLock::new(),
-            is_retired: Arc::default(),
+            farewell: Arc::default(),
             next_id: AtomicU64::new(FIRST_NODE_ID),
             unsent: Mutex::default(),
             filled: Notify::new(),

@@ -6,7 +6,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +28,7 @@ use crate::failures::{Failure, Failures};
 use crate::host::Grant;
 use crate::limits::EXIT_GRACE;
 use crate::owner::Owner;
+use crate::owner::caller::Farewell;
 use crate::protocol::{AttemptId, Change, JobMsg, exit_of};
 use crate::value::{Data, Value};
 
@@ -123,7 +123,9 @@ impl Worker {
                     _ = exit_of(&job) => "ended with its driver",
                     _ = all.wait_for(|should_end| *should_end) => "ended with its node",
                     () = sender.closed() => {
-                        own.is_retired.store(own.actor.get().is_none(), Ordering::Release);
+                        if own.actor.get().is_none() {
+                            own.farewell.get_or_init(|| Farewell::Orderly);
+                        }
                         "is no longer needed"
                     }
                 }
@@ -244,7 +246,10 @@ impl Connection {
                 self.report(Event::KeyState(id, frame.data.map(change)));
             }
             Kind::Left => self.report(Event::Left),
-            Kind::Exit => self.report(Event::Dismissed("has called `exit_actor`")),
+            Kind::Exit => {
+                self.client.outbox.farewell.get_or_init(|| Farewell::Orderly);
+                self.report(Event::Dismissed("has called `exit_actor`"));
+            }
             Kind::Output => {
                 let text = frame.inline().cloned().unwrap_or_default();
                 // Waiting keeps output ahead of the result.

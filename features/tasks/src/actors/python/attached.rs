@@ -31,7 +31,7 @@ use crate::owner::Owner;
 use crate::owner::cell::{Publisher, Source};
 use crate::owner::handle::Input;
 use crate::owner::placing::describe;
-use crate::protocol::{Ending, LeaseMsg, Referent, Supervised};
+use crate::protocol::{Ending, LAST_HANDLE, LeaseMsg, Referent, Supervised};
 use crate::stats::{Phase, Progress};
 
 /// Starts a supervisor, and returns a source for each child. It stops when all of them are dropped.
@@ -301,7 +301,7 @@ impl Locations {
 
 impl Drop for Locations {
     fn drop(&mut self) {
-        self.fail(&TaskError::ActorDied("it has ended with its last handle".into()));
+        self.fail(&TaskError::ActorDied(LAST_HANDLE.into()));
     }
 }
 

@@ -91,8 +91,12 @@ impl Run {
                     return decline_all(grant).await;
                 }
             };
+        let itself = match self.origin {
+            Origin::Attached { creator, .. } => self.owner.source_on(creator, &self.secret).await,
+            Origin::Detached(..) => None,
+        };
         let (exited, pid) = (worker.exited(), worker.process.pid());
-        let mut serving = pin!(Python::new(grant, worker).serve_actor(checkpoints));
+        let mut serving = pin!(Python::new(grant, worker).serve_actor(checkpoints, itself));
         let exit = tokio::select! {
             biased;
             exit = &mut serving => exit,

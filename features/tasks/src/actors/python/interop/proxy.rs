@@ -24,7 +24,7 @@ use crate::error::TaskError;
 use crate::host::Role;
 use crate::limits::ACTOR_CALLS_MAX;
 use crate::owner::Owner;
-use crate::owner::caller::Caller;
+use crate::owner::caller::{Caller, Farewell};
 use crate::owner::cell::Source;
 use crate::owner::handle::{self, Input, read};
 use crate::owner::placing::{Class, Plan};
@@ -101,7 +101,8 @@ impl Link {
                 is_unordered: false,
                 stats: owner.stats.of(name),
             });
-            let caller = Caller::new(owner.clone(), actor.clone(), Arc::new(true.into()));
+            let caller =
+                Caller::new(owner.clone(), actor.clone(), Arc::new(Farewell::Orderly.into()));
             let room = Arc::new(Semaphore::new(ACTOR_CALLS_MAX));
             Ok(Self { owner, actor, caller, plan, room, watcher: None })
         })
