@@ -31,6 +31,16 @@ def version_of(code: Any) -> str:
     return Digests().of_deep(code).hex()[:12]
 
 
+def version_of_stage(code: Any, plan: str) -> str:
+    """Like `version_of`, which since Python 3.14 also covers the line of a class that has annotations.
+
+    A job whose stored `plan` has such a version from release 0.5.0 or earlier keeps it.
+    """
+    if plan and sys.version_info >= (3, 14) and (earlier := version_of(code)) in plan:
+        return earlier
+    return WithoutAnnotations().of_deep(code).hex()[:12]
+
+
 def texts_in(code: Any) -> set[str]:
     """Returns the texts and paths among all that `version_of` covers."""
     texts = Texts()
@@ -90,6 +100,12 @@ class Digests:
                 package = getattr(sys.modules.get(current), "__package__", None)
                 pending.extend(sources.imports_in(ast.parse(self.modules[current].text), package))
         return [name.encode(), *(self.modules[it].text for it in sorted(used))]
+
+
+class WithoutAnnotations(Digests):
+    def parts(self, value: Any) -> list[bytes]:
+        is_annotate = type(value) is FunctionType and value.__name__ == "__annotate__"
+        return [] if is_annotate else super().parts(value)
 
 
 class Texts(Digests):

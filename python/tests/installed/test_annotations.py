@@ -253,6 +253,26 @@ class Programs(TestCase):
         """
         self.check(source, "[{'n': 4}]")
 
+    @skips.unless_installed("pyarrow")
+    def test_a_job_continues_with_the_version_that_earlier_releases_gave_an_annotated_class(self):
+        source = """
+            from unittest import mock
+            from mobula._runtime.version import version_of
+
+            class Tax:
+                rate: Decimal = 2
+
+                def __call__(self, batch):
+                    return batch
+
+            mobula.from_items([{"n": 1}]).write_parquet("in")
+            job = mobula.read_parquet("in").ask(Tax)
+            with mock.patch("mobula._data.described.version_of_stage", lambda code, _: version_of(code)):
+                print(job.write_parquet("out").pieces_written)
+            print(job.write_parquet("out").pieces_written)
+        """
+        self.check(source, "1", "0")
+
     def test_the_version_of_a_dataclass_follows_its_code_and_not_the_rest_of_the_script(self):
         source = """
             from mobula._runtime.version import version_of
