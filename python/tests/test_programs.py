@@ -57,7 +57,7 @@ class Programs(unittest.TestCase):
         self.assertEqual(node.next(LOG)[2]["message"], r"reads caf\udce9.csv")
         self.assertEqual(node.answers(1), [(REPLY, 7, None)])
         node.wire.socket.close()
-        self.assertIn("TypeError: %d format:", node.output())
+        self.assertRegex(node.output(), "TypeError: .*%d .*, not str")
 
 
 class Memory(unittest.TestCase):

@@ -268,7 +268,8 @@ class Signals(TestCase):
 
             @mobula.actor
             class Counter:
-                counts = {"main": itertools.count(1), "handler": itertools.count(1)}
+                def __init__(self):
+                    self.counts = {"main": itertools.count(1), "handler": itertools.count(1)}
 
                 def next(self, name):
                     return next(self.counts[name])

@@ -257,7 +257,8 @@ class Indexes(TestCase):
         """EI-3: the authority of pip also counts where the host has named others for `uv`."""
         if not shutil.which("openssl"):
             self.skipTest("needs openssl (apt install openssl)")
-        company, other = self.certify("company"), self.certify("other")
+        # Since Python 3.13, the server insists that an authority states the use of its key.
+        company, other = self.certify("company", "-addext", "keyUsage=keyCertSign"), self.certify("other")
         signed = ["-CA", company, "-CAkey", company, "-addext", "basicConstraints=CA:FALSE"]
         tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=company)
         tls.verify_mode = ssl.CERT_REQUIRED
