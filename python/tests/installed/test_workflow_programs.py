@@ -166,7 +166,10 @@ class Verdict:
         infos = [self.run.after[id] for id in self.run.workflows.get(node.label, ()) if id in self.run.after]
         status = infos[0].status if infos else "cancelled"
         allowed = {outcome for outcome, after in STATUS_AFTER.items() if after == status}
-        yield from self.check_sightings(node, "a child", f"is {status}", allowed, status != "cancelled")
+        owes_outcome = status != "cancelled"
+        if status not in ENDED and self.is_left_open(infos[0].id):
+            allowed, owes_outcome = {"cancellation"}, False
+        yield from self.check_sightings(node, "a child", f"is {status}", allowed, owes_outcome)
 
     def check_sightings(self, node, what, state, allowed, has_begun):
         """The code sees an outcome where it awaits the node, and at each `wait_for` directly around that."""
@@ -195,6 +198,12 @@ class Verdict:
         if node.form in DOUBTFUL and self.run.begun[node.label]:
             return True
         return self.run.has_crashed and (node.form in ONCE_STEPS or node.form in CALLS)
+
+    def is_left_open(self, child):
+        """Whether a warning says that the code has gone on without this child, which needs an operator."""
+        infos = self.run.after.values()
+        has_warning = any(f'open: "{child}"' in text for info in infos for text in info.warnings)
+        return has_warning and any(info.status == "stuck" and info.id.startswith(child) for info in infos)
 
     def has_ended(self, node):
         """Whether the workflow that has reached this node has ended."""
