@@ -69,8 +69,8 @@ class Topic:
         """Subscribes, and returns the messages for `for`, `async for` or `.get(timeout)`.
 
         If the reader is too slow, publishers wait for it, or with `slow="skip"` it skips messages. What it
-        misses is reported to `on_missed`. Without that, a known gap raises `TopicError`, after which the reader
-        can go on, and a gap that is merely possible is logged as a warning.
+        misses is reported to `on_missed`. Without that, a known gap raises `TopicError`, after which the
+        reader can go on, and a gap that is merely possible is logged as a warning.
         """
         opened = done(ask(requests.STREAM, self.name, number=_skips(slow)))
         return Reader(opened, lambda _, message: message, on_missed)
