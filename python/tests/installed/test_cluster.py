@@ -200,6 +200,39 @@ class Cluster(Nodes):
         self.assertEqual([get(it)[-1][-3:] for it in refs], [[100_000, 1, 2]] * 3)
         get(waiting)
 
+    def test_the_calls_that_an_actor_has_sent_outlast_the_drain_of_its_node(self):
+        """TO-5"""
+
+        @mobula.actor
+        class Clerk:
+            def __init__(self):
+                self.written = []
+
+            def write(self, folder, number):
+                (folder / "begun").touch()
+                while not (folder / "gate").exists():
+                    time.sleep(0.01)
+                self.written.append(number)
+
+            def read(self):
+                return self.written
+
+            def send(self, other, folder):
+                for number in range(3):
+                    other.write.remote(folder, number)
+
+        self.start("a")
+        self.start("b")
+        self.join()
+        writer, sender = Clerk.options(labels="a").remote(), Clerk.options(labels="b", restarts=1).remote()
+        get(sender.send.remote(writer, self.folder))
+        eventually((self.folder / "begun").exists)
+        self.start("c", arguments=("python", "--label=b"))
+        eventually(lambda: len(mobula.status()["nodes"]) == 3)
+        self.end(list(self.nodes)[1], signal.SIGTERM)
+        (self.folder / "gate").touch()
+        self.assertEqual(get(writer.read.remote()), [0, 1, 2])
+
     def test_all_results_are_right_while_workers_and_a_node_are_killed(self):
         self.start("a")
         self.start("b")

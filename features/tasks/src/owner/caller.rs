@@ -256,8 +256,8 @@ impl CallQueue<'_> {
     }
 }
 
-/// Replaces the handle of a queue with a weak one, once nobody waits for its calls (TO-5). Returns only if the
-/// node stops before the calls of a process that has ended in order have finished.
+/// Replaces the handle of a queue with a weak one, once nobody waits for its calls (TO-5). Never returns, since
+/// that would cancel the calls which the actor already has.
 async fn let_go(
     owner: &Owner,
     actor: &Mutex<Handle>,
@@ -275,14 +275,15 @@ async fn let_go(
         let mut stop = owner.workers.subscribe();
         // The owner has the sender, so this cannot fail.
         let _ = stop.wait_for(|should_end| *should_end).await;
-        return tracing::warn!(
+        tracing::warn!(
             target: "mobula::tasks",
             "the node stops, so calls that an actor or a task has sent before its end may be dropped"
         );
-    }
-    let strong = actor.lock().clone();
-    if let Some(weak) = owner.weak_handle(strong).await {
-        *actor.lock() = weak;
+    } else {
+        let strong = actor.lock().clone();
+        if let Some(weak) = owner.weak_handle(strong).await {
+            *actor.lock() = weak;
+        }
     }
     std::future::pending().await
 }
