@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -27,8 +28,8 @@ from signatures import Json, Writer, listed, variant
 RELEASED = Path(__file__).with_name("released.txt")
 # The compiler implements these, and no program names them.
 UNNAMED_TRAITS = {"Freeze", "RefUnwindSafe", "StructuralPartialEq", "UnsafeUnpin", "UnwindSafe"}
-# The paths that exist only with the feature `sql`.
-ONLY_WITH_SQL = {"mobula_data::Pipeline::sql"}
+# The lines for what exists only with the feature `sql`.
+ONLY_WITH_SQL = re.compile(r"mobula(::|_)data::(Order\b|Pipeline::(group_by|join|sort|sort_by|sql|unique) )")
 
 
 def main() -> None:
@@ -42,7 +43,7 @@ def main() -> None:
     files = [arguments.folder / f"{name.replace('-', '_')}.json" for name in features]
     released = RELEASED.read_text().splitlines()
     if arguments.without_sql:
-        released = [line for line in released if line.split()[0] not in ONLY_WITH_SQL]
+        released = [line for line in released if not ONLY_WITH_SQL.match(line)]
     # Hidden items promise nothing, but an old name may be hidden once there is a new one.
     crates = Crates(files, with_hidden=True)
     paths = list(crates.paths())

@@ -1,6 +1,6 @@
-"""The agents and the graphs that `fixtures/release-0.4.0/agents.sqlite` has in the middle of their work.
+"""The agents and the graphs that each `fixtures/release-*/agents.sqlite` has in the middle of their work.
 
-With the package and the program of that release, `python stored_agents_app.py` has written it in an empty
+With the package and the program of each release, `python stored_agents_app.py` has written it in an empty
 folder. What must not be computed again contains the version that has computed it.
 """
 

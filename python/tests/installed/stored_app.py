@@ -1,6 +1,6 @@
-"""The workflow and the stream that `fixtures/release-0.4.0` has in the middle of their work.
+"""The workflow and the stream that `fixtures/release-0.4.0` and later ones have in the middle of their work.
 
-With the package and the program of that release, `python stored_app.py` has written them in an empty folder.
+With the package and the program of each release, `python stored_app.py` has written them in an empty folder.
 What must not be computed again contains the version that has computed it.
 """
 

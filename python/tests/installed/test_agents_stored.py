@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 from base64 import b64decode
+from functools import cache
 from pathlib import Path
 from unittest.mock import Mock, patch
 
@@ -15,23 +16,31 @@ from mobula._durable.values import unpacked
 
 from support import PATIENCE_S, TestCase
 
-FIXTURE = Path(__file__).parents[1] / "fixtures/release-0.4.0/agents.sqlite"
-VALUES = FIXTURE.parents[1] / "agent-values-1.json"
-CART = "Cart(items=['tea of 0.4.0'], total=Decimal('1.50'))"
+FIXTURES = Path(__file__).parents[1] / "fixtures"
+VALUES = FIXTURES / "agent-values-1.json"
+
+
+@cache
+def load_app():
+    return load("stored_agents_app", "pydantic_ai", "agents", "langgraph.graph")
 
 
 class Stored(TestCase):
+    RELEASE = "0.4.0"
+
     def test_agents_and_graphs_continue_without_repeating_a_call(self):
-        app = load("stored_agents_app", "pydantic_ai", "agents", "langgraph.graph")
+        app = load_app()
+        fixture = FIXTURES / f"release-{self.RELEASE}/agents.sqlite"
         model = Model(None, self.addCleanup)
         with patch.dict(os.environ, OPENAI_BASE_URL=model.url):
-            mobula.init(journal=shutil.copy(FIXTURE, self.folder), cpus=1)
+            mobula.init(journal=shutil.copy(fixture, self.folder), cpus=1)
         self.addCleanup(mobula.shutdown)
 
+        put, cart = f"put by {self.RELEASE}", f"Cart(items=['tea of {self.RELEASE}'], total=Decimal('1.50'))"
         for workflow, result in (
-            (app.with_pydantic_ai, ['{"put":"put by 0.4.0"}', CART]),
-            (app.with_openai, ["put by 0.4.0", CART]),
-            (app.with_rare_results, ["put by 0.4.0", CART, "paid by 0.4.0"]),
+            (app.with_pydantic_ai, [f'{{"put":"{put}"}}', cart]),
+            (app.with_openai, [put, cart]),
+            (app.with_rare_results, [put, cart, f"paid by {self.RELEASE}"]),
         ):
             with self.subTest(workflow):
                 (run := workflow.at("waiting")).signal("go", None)
@@ -42,9 +51,13 @@ class Stored(TestCase):
         first, second = app.with_graph.at("first"), app.with_graph.at("second")
         second.signal("resume", "no")
         first.signal("resume", "yes")
-        log = ["first paid by 0.4.0", "yes"]
+        log = [f"first paid by {self.RELEASE}", "yes"]
         self.assertEqual(first.result(PATIENCE_S), log)
         self.assertEqual(second.result(PATIENCE_S), [*log, f"second paid by {mobula.__version__}", "no"])
+
+
+class StoredByTheFifthRelease(Stored):
+    RELEASE = "0.5.0"
 
 
 class Values(TestCase):

@@ -1,4 +1,4 @@
-"""The import paths, arguments, subcommands and flags of all releases (up to commit 2063adca) still work.
+"""The import paths, arguments, subcommands and flags of all releases (up to commit d1ff177f) still work.
 
 For a release, `python test_released.py` adds what is new to the two lists. That imports every module,
 and therefore also needs PyTorch, Lightning and Transformers.
@@ -21,7 +21,10 @@ from mobula._runtime.driver import find_binary
 NAMES = Path(__file__).with_name("released_names.txt")
 COMMANDS = Path(__file__).with_name("released_commands.txt")
 #: These import PyTorch, which few environments have, so their names are looked up in their source.
-WITH_TORCH = tuple(f"mobula.ray.train.{it}" for it in ("huggingface.transformers", "lightning", "torch"))
+WITH_TORCH = (
+    *(f"mobula.ray.train.{it}" for it in ("huggingface.transformers", "lightning", "torch")),
+    "mobula.ray.tune.integration.pytorch_lightning",
+)
 
 
 class Released(unittest.TestCase):

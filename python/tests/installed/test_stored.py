@@ -21,14 +21,14 @@ REVOKED = "ab62856ec404fba6023f3f426a6f5e7390e9a5532d565e6cbd47cf4511cb896a"
 class InFixtures(TestCase):
     def setUp(self):
         super().setUp()
-        shutil.copytree(FIXTURES / self.RELEASE, self.folder, dirs_exist_ok=True)
+        shutil.copytree(FIXTURES / f"release-{self.RELEASE}", self.folder, dirs_exist_ok=True)
         self.addCleanup(os.chdir, os.getcwd())
         os.chdir(self.folder)
         self.addCleanup(mobula.shutdown)
 
 
 class StoredByTheThirdRelease(InFixtures):
-    RELEASE = "release-0.3.0"
+    RELEASE = "0.3.0"
 
     def test_a_stream_keeps_its_position_its_open_windows_and_its_waiting_events(self):
         mobula.init(cpus=1)
@@ -40,8 +40,8 @@ class StoredByTheThirdRelease(InFixtures):
         self.assertCountEqual(written(self.folder / "sales"), recent + windows)
 
 
-class StoredByTheFourthRelease(InFixtures):
-    RELEASE = "release-0.4.0"
+class KeysOfTheFourthRelease(InFixtures):
+    RELEASE = "0.4.0"
 
     def command(self, *words):
         return subprocess.check_output([find_binary(), *words], text=True, timeout=PATIENCE_S).strip()
@@ -58,6 +58,10 @@ class StoredByTheFourthRelease(InFixtures):
         )
         self.assertIn(REVOKED, (self.folder / "revoked").read_text().replace("\n", ""))
 
+
+class StoredByTheFourthRelease(InFixtures):
+    RELEASE = "0.4.0"
+
     def test_a_workflow_keeps_its_classes_its_published_values_and_its_added_budget(self):
         mobula.init(journal="workflow.sqlite", cpus=1)
         run = claim.at("claim-1")
@@ -66,8 +70,8 @@ class StoredByTheFourthRelease(InFixtures):
         run.signal("go", None)
         seen = [
             "Reject(by='ben')",
-            "deque([Reject(by='0.4.0'), Approve(by='anna')], maxlen=3)",
-            "'0.4.0'",
+            f"deque([Reject(by='{self.RELEASE}'), Approve(by='anna')], maxlen=3)",
+            repr(self.RELEASE),
             "(Decimal('1.50'), datetime.date(2026, 1, 2))",
             "Reject(by='cleo')",
             "None",
@@ -81,10 +85,14 @@ class StoredByTheFourthRelease(InFixtures):
         pay((2, 100), (14, 2), (200, 0), (201, 0))
         with start_stream() as stream:
             eventually(lambda: stream.status().records == 7)
-        first = "Reject(by='0.4.0')"
+        first = f"Reject(by='{self.RELEASE}')"
         stored = [["recent", 5, first], ["sales", 0, 5, 0], ["recent", 12, first]]
         recent = [["recent", cents, first] for cents in (13, 105, 115, 0)]
         windows = [["sales", 0, 105, 1], ["sales", 10_000, 10, 0], ["visit", 1_000, 115, 0]]
         results = written(self.folder / "sales")
         self.assertEqual(results[:3], stored)
         self.assertCountEqual(results[3:], recent + windows)
+
+
+class StoredByTheFifthRelease(StoredByTheFourthRelease):
+    RELEASE = "0.5.0"
