@@ -272,6 +272,27 @@ class Rule(Case):
             self.assertRaisesRegex(mobula.SerializationError, problem, values.encode, login(kind), kind, "it")
 
 
+class Format4(Case):
+    def test_its_checksums_and_changed_attributes_are_read(self):
+        quote = (
+            b"\x81\xa6prices\x91\x01\x82\xa7classes\x81\xa5Quote\x91\x00\xa7derived\x81\xacQuote._"
+            b"total\xcf\x00\x00\x00\x00\x00\x00\x0e\x92"
+        )
+        with self.reports():
+            self.assertEqual(values.decode(quote, Quote)._total, 8)
+        with mock.patch.dict(SETTINGS, tax=19), self.reports("`Quote._total`, which the constructor"):
+            values.decode(quote, Quote)
+        state = (
+            b"\x82\xa4name\xa4anna\xa8currency\xa3EUR\x82\xa7classes\x81\xa5Login\x91\x00\xa7de"
+            b"tails\x91\x92\x82\xa5unset\x91\xa8currency\xaaattributes\x82\xa9_passwor"
+            b"d\xa8o25ld4A=\xab__changed__\xa9_password\x91\x00"
+        )
+        with self.reports():
+            read = values.decode_state(state, Login)[0]
+            values.encode(read, Login, "it", use=values.Use.STATE)
+        self.assertEqual(read._password, "new")
+
+
 class Identity(Case):
     def identity(self, value, kind):
         with mock.patch("logging.Logger.warning"):
@@ -296,6 +317,15 @@ class Identity(Case):
             (OrderedDict(a=1, b=2), OrderedDict(b=2, a=1), OrderedDict[str, int]),
         ]:
             self.assertNotEqual(self.identity(first, kind), self.identity(second, kind))
+
+    def test_the_identity_whose_hash_is_stored_stays_the_same(self):
+        stored = (
+            b"\x81\xa0\x92\x92\xa1a\x81\xa3set\x92\x00\x08\x92\xa1b\x81\xa5Login\x81\xa0\x92\x92\xa8currency\xa3EUR\x92\xa4na"
+            b"me\xa4anna"
+        )
+        self.assertEqual(
+            self.identity({"b": login(), "a": {8, 0}}, dict[str, Union[Login, set[int]]]), stored
+        )
 
     def test_a_call_has_the_bytes_that_earlier_releases_sent(self):
         kind = declaring(Login, transient=("_password",))
