@@ -90,7 +90,7 @@ data_tools() {
     [[ -x $target/venv/bin/pip ]] || python3 -m venv "$target/venv"
     # Hundreds of processes import these two, and may be told not to write bytecode themselves.
     pip_install --compile numpy pyarrow
-    pip_install 'confluent-kafka[avro]' flask flask-cors 'moto[s3]' onnxruntime websockets
+    pip_install 'confluent-kafka[avro]' flask flask-cors 'moto[s3]' 'onnxruntime; python_version < "3.15"' websockets
 }
 
 example() {

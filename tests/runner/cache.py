@@ -71,14 +71,17 @@ def replace(destination: Path, source: Path, units: Container[str]) -> None:
     """Replaces a folder as a whole, since each library fits only the builds of those that it has used."""
     partial = destination.with_name(f"{destination.name}.partial")
     shutil.rmtree(partial, ignore_errors=True)
-    for folder in UNIT_FOLDERS:
-        (partial / folder).mkdir(parents=True)
-        entries = [it for it in source.glob(f"{folder}/*") if it.stem.rpartition("-")[2] in units]
-        if entries:
-            # Cargo compares the times of these files, so they are preserved.
-            subprocess.run(["cp", "-PpR", *entries, partial / folder], check=True)
-    shutil.rmtree(destination, ignore_errors=True)
-    partial.rename(destination)
+    try:
+        for folder in UNIT_FOLDERS:
+            (partial / folder).mkdir(parents=True)
+            entries = [it for it in source.glob(f"{folder}/*") if it.stem.rpartition("-")[2] in units]
+            if entries:
+                # Cargo compares the times of these files, so they are preserved.
+                subprocess.run(["cp", "-PpR", *entries, partial / folder], check=True)
+        shutil.rmtree(destination, ignore_errors=True)
+        partial.rename(destination)
+    finally:
+        shutil.rmtree(partial, ignore_errors=True)
 
 
 @contextmanager
@@ -92,7 +95,7 @@ def locked(file: Path) -> Iterator[None]:
 
 @contextmanager
 def failures_as_warnings() -> Iterator[None]:
-    """The checks also work with a home folder that is full or cannot be written."""
+    """Without the cache, as in a home folder that is full or cannot be written, builds only take longer."""
     try:
         yield
     except (OSError, subprocess.CalledProcessError) as error:

@@ -17,6 +17,9 @@ class Shop(Base):
 
     def test_runs(self):
         self.start("app.py")
+
+    def test_loads(self):
+        self.load("app")
 """,
     "support.py": """
 from mobula import fee
@@ -43,8 +46,8 @@ class Unchanged(unittest.TestCase):
         self.assertEqual(self.changed_by("LIMIT = 5", "LIMIT = 6"), ["test_pays"])
         self.assertEqual(self.changed_by("fee(2)", "fee(3)"), ["test_pays"])
         self.assertEqual(self.changed_by("from mobula", "from mobula.fees"), ["test_pays"])
-        self.assertEqual(self.changed_by("'open'", "'closed'"), ["test_runs"])
-        self.assertEqual(self.changed_by("cpus = 1", "cpus = 2"), ["test_pays", "test_runs"])
+        self.assertEqual(self.changed_by("'open'", "'closed'"), ["test_loads", "test_runs"])
+        self.assertEqual(self.changed_by("cpus = 1", "cpus = 2"), ["test_loads", "test_pays", "test_runs"])
 
     def test_comments_and_prose_do_not_count(self):
         self.assertEqual(self.changed_by("in cents", "in euros"), [])

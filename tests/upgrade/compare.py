@@ -2,7 +2,7 @@
 """Runs a Python program or a Rust file on the last release and on the checkout, and shows what differs.
 
 Each run begins in an empty folder, with its own `mobula` on PATH. Python has the libraries of `target/venv`.
-The exit code is 0 if both runs have the same output, errors and exit code, and 1 otherwise.
+The exit code is 0 if both runs have ended with the same output, errors and exit code, and 1 otherwise.
 """
 
 from __future__ import annotations
@@ -48,6 +48,9 @@ def main() -> int:
         sys.exit(f"FAILED: {' '.join(map(str, error.cmd[:4]))} ... ended with status {error.returncode}")
     except KeyboardInterrupt:
         return 130
+    if old == new and not new.end.startswith("exit code"):
+        print(*new.lines(), "-- nothing was compared", sep="\n")
+        return 1
     if old == new:
         print(*new.lines(), f"-- the same on {arguments.release} and on the checkout", sep="\n")
         return 0
@@ -86,7 +89,7 @@ def run(version: Version, arguments: argparse.Namespace) -> Outcome:
 
 
 def observe(command: list[str], folder: Path, timeout: float) -> Outcome:
-    variables = {name: it for name, it in os.environ.items() if name != "MOBULA_BINARY"}
+    variables = {name: it for name, it in os.environ.items() if name not in ("MOBULA_BINARY", "PYTHONPATH")}
     variables["PATH"] = os.pathsep.join([str(folder / "venv/bin"), str(VENV / "bin"), os.environ["PATH"]])
     # Sets of texts then have the same order in both runs.
     variables.setdefault("PYTHONHASHSEED", "0")

@@ -69,8 +69,11 @@ def definitions(file: Path) -> dict[str, list[ast.AST]]:
             files += [
                 it for name in imported if (it := file.with_name(f"{name}.py")).exists() and it not in files
             ]
-    # A test may run a file beside it as a program.
-    return {**known, **{it.name: [parse(it)] for it in file.parent.glob("*.py")}}
+    # A test may run a file beside it as a program, or import it by its name.
+    for other in file.parent.glob("*.py"):
+        known[other.name].append(parse(other))
+        known[f"module {other.stem}"].append(parse(other))
+    return known
 
 
 def named(statement: ast.stmt) -> list[tuple[str, ast.AST]]:
@@ -92,8 +95,10 @@ def aliases(statement: ast.stmt) -> list[ast.alias]:
 @cache
 def describe(node: ast.AST) -> tuple[str, frozenset[str]]:
     """Returns a piece of code without its layout and comments, and the names and texts in it."""
-    values = (getattr(it, field, None) for it in ast.walk(node) for field in ("id", "attr", "name", "value"))
-    return ast.dump(node), frozenset(it for it in values if isinstance(it, str))
+    parts = list(ast.walk(node))
+    names = {getattr(it, field, None) for it in parts for field in ("id", "attr", "name")} - {None}
+    texts = {it.value for it in parts if isinstance(it, ast.Constant) and isinstance(it.value, str)}
+    return ast.dump(node), frozenset([*names, *texts, *(f"module {it}" for it in texts)])
 
 
 @cache
