@@ -89,12 +89,14 @@ class Training(WithNode):
     def test_a_gang_without_room_for_all_holds_none_of_it(self):
         occupant = mobula.actor(list, cpus=1).remote()
         get(occupant.copy.remote())
+        # The gang of an earlier test may still be giving its cores back.
+        eventually(lambda: mobula.status()["nodes"][0]["free_cpus"] == 1)
         with ThreadPoolExecutor(1) as thread:
             result = thread.submit(mobula.train.run, lambda me: me.size, workers=2)
             eventually(mobula.reservations)
-            self.assertEqual(mobula.status()["nodes"][0]["free_cpus"], 1)
+            free_cpus = mobula.status()["nodes"][0]["free_cpus"]
             mobula.kill(occupant)
-        self.assertEqual(result.result().values, [2, 2])
+        self.assertEqual((free_cpus, result.result().values), (1, [2, 2]))
 
     def test_lasting_failures_are_raised(self):
         self.assertRaises(ZeroDivisionError, mobula.train.run, lambda: 1 / 0, restarts=1)

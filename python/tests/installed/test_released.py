@@ -14,6 +14,7 @@ import unittest
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
+from typing import Union, get_origin
 
 import mobula
 from mobula._runtime.driver import find_binary
@@ -41,7 +42,8 @@ class Released(unittest.TestCase):
                 value = import_module(module)
                 for part in filter(None, name.split(".")):
                     value = getattr(value, part)
-                if released:
+                # A union of types only seems to take arguments, and only before Python 3.14.
+                if released and get_origin(value) is not Union:
                     self.assert_takes(arguments(value), released)
 
     def test_every_subcommand_takes_its_flags(self):
