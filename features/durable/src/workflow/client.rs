@@ -420,16 +420,28 @@ fn decode_event<T: Wire>(event: StreamEvent<ByteBuf>) -> Result<StreamEvent<T>, 
 }
 
 /// Hashes the table that follows a value from Python: first as release 0.5.0 does, and then without the details, in
-/// which a repeat may differ.
-fn hashes_of_names(mut names: &[u8]) -> String {
-    let Ok(rmpv::Value::Map(mut table)) = rmpv::decode::read_value(&mut names) else {
+/// which a repeat may differ. Its entries keep their bytes, since Python does not write the shortest form of a number.
+fn hashes_of_names(names: &[u8]) -> String {
+    const EMPTY_MAP: u8 = 0x80;
+    // The table has so few entries that its header is one byte.
+    let Some((_, mut rest)) = names.split_first() else {
         return String::new();
     };
+    let mut entries = Vec::new();
+    let mut start = rest;
+    while let Ok(name) = rmpv::decode::read_value(&mut rest)
+        && rmpv::decode::read_value_ref(&mut rest).is_ok()
+    {
+        entries.push((name, &start[..start.len() - rest.len()]));
+        start = rest;
+    }
     let hash_without = |entry| {
-        table.retain(|(name, _)| name.as_str() != Some(entry));
+        entries.retain(|(name, _)| name.as_str() != Some(entry));
         let mut hasher = blake3::Hasher::new();
-        rmpv::encode::write_value(&mut hasher, &rmpv::Value::Map(table.clone()))
-            .expect("a hasher takes all bytes");
+        hasher.update(&[EMPTY_MAP | entries.len() as u8]);
+        for (_, bytes) in &entries {
+            hasher.update(bytes);
+        }
         format!("{:.16}", hasher.finalize().to_hex().as_str())
     };
     ["derived", "details"].map(hash_without).concat()
@@ -448,5 +460,18 @@ mod tests {
         assert!(is_same::<HashSet<u16>>(&asked, &reversed));
         assert!(!is_same::<HashSet<u16>>(&asked, &other));
         assert!(!is_same::<Vec<u16>>(&asked, &reversed));
+    }
+
+    #[test]
+    fn a_table_of_names_is_hashed_with_the_bytes_that_python_has_written() {
+        // Python takes nine bytes for the place 130.
+        let classes: &[u8] = b"\xa7classes\x81\xa4Cart\x91\xcf\0\0\0\0\0\0\0\x82";
+        let details: &[u8] = b"\xa7details\x91\x92\x81\xa4fold\x01\x91\x01";
+        let derived: &[u8] = b"\xa7derived\x81\xaaCart.total\x03";
+        let hash = |parts: &[&[u8]]| blake3::hash(&parts.concat()).to_hex()[..16].to_owned();
+        assert_eq!(
+            hashes_of_names(&[b"\x83", classes, details, derived].concat()),
+            hash(&[b"\x82", classes, details]) + &hash(&[b"\x81", classes])
+        );
     }
 }
