@@ -4,6 +4,7 @@ import asyncio
 import dataclasses
 import datetime as dt
 import random
+import re
 import unittest
 from collections import OrderedDict
 from contextlib import contextmanager
@@ -81,6 +82,31 @@ class Customer:
         return sorted(it._id for it in self.carts)
 
 
+class Desk(pydantic.BaseModel):
+    """The constructor gives `_next` its first value, which often equals what the methods make of it."""
+
+    tickets: list[int] = []
+    _next: int = 1
+
+    def model_post_init(self, _):
+        self._next = max(self.tickets, default=0) + 1
+
+    def open(self) -> int:
+        self.tickets.append(self._next)
+        self._next += 1
+        return self.tickets[-1]
+
+    def close(self) -> list[int]:
+        self.tickets = self.tickets[:-1]
+        return self.tickets
+
+    def peek(self) -> int:
+        return self._next
+
+
+DESK = mobula.entity("attributes.desk")(Desk)
+
+
 class Stored:
     """Runs the methods of an entity on its stored state, as a worker does."""
 
@@ -128,12 +154,13 @@ def login(kind=Login, password="secret", **fields):
 
 class Case(unittest.TestCase):
     @contextmanager
-    def reports(self, *problems):
-        for cache in (origins.report_unclear, values._reported, values._log_once):
+    def reports(self, *problems, besides=None):
+        for cache in (origins.report_unclear, origins.report_derived, values._reported, values._log_once):
             cache.cache_clear()
         with mock.patch("logging.Logger.warning") as warning:
             yield
         lines = [it.args[0] % it.args[1:] for it in warning.call_args_list]
+        lines = [it for it in lines if besides is None or not re.search(besides, it)]
         self.assertEqual(len(lines), len(problems), lines)
         for line, problem in zip(lines, problems):
             self.assertRegex(line, problem)
@@ -143,7 +170,7 @@ class Rule(Case):
     def test_an_entity_behaves_like_an_object_that_is_never_stored_and_derives_after_each_call(self):
         for seed in range(20):
             draw, stored, plain = random.Random(seed), Stored(Customer), Customer.cls()
-            with self.subTest(seed=seed), self.reports():
+            with self.subTest(seed=seed), self.reports(besides=r"\._(total|index)` is no field, and gets"):
                 ids = stored.call("ids")
                 for _ in range(12):
                     actions = draw.choices(
@@ -157,22 +184,53 @@ class Rule(Case):
                     self.assertEqual(stored.call("shown"), plain.shown())
                 self.assertEqual(stored.call("ids"), ids)
 
+    def test_a_changed_attribute_is_kept_even_if_it_has_equalled_what_the_constructor_gives(self):
+        for seed in range(20):
+            stored, plain, passed = Stored(DESK), Desk(), values.encode(Desk(), Desk, "it")
+            with self.subTest(seed=seed), self.reports(besides="`Desk._next` is no field, but is stored"):
+                for method in random.Random(seed).choices(["open", "close", "peek"], k=12):
+                    expected = getattr(plain, method)()
+                    self.assertEqual(stored.call(method), expected)
+                    # A step of a workflow gets a copy of a value that was read, and returns it.
+                    argument = values.copied(values.decode(passed, Desk), {})
+                    self.assertEqual(getattr(argument, method)(), expected)
+                    passed = values.encode(argument, Desk, "it")
+
     def test_a_derived_attribute_that_a_method_has_changed_is_kept_and_reported_once_the_fields_change(self):
         stored = Stored(Customer)
         with self.reports():
             stored.call("set_total", -1)
             self.assertEqual(stored.call("shown")[0][1], -1)
-        with self.reports("`Cart._total` is no field, but is stored"):
+        with self.reports("`Cart._total` is no field, but is stored", "`Cart._index` is no field, and gets"):
             stored.call("change", 0, ["add"], 5)
         self.assertEqual(stored.call("shown")[0], [[5], -1, [5], []])
 
-    def test_an_attribute_follows_the_fields_in_a_step_that_changes_its_argument(self):
-        (cart,), _ = values.copied_arguments(
-            (values.decode(values.encode(Quote(prices=[1]), Quote, "it"), Quote),), {}
-        )
-        cart.prices.append(2)
+    def test_an_attribute_that_follows_the_fields_in_a_step_is_reported_once_until_its_class_decides(self):
+        for lists, totals, problems in [
+            ({}, [10, 12], ["`Quote._total`.* gets .*__transient_attributes__.*__stored_attributes__"]),
+            ({"stored": ("_total",)}, [8, 8], []),
+            ({"transient": ("_total",)}, [10, 12], []),
+        ]:
+            kind = declaring(Quote, **lists)
+            data = values.encode(kind(prices=[1]), kind, "it")
+            with self.subTest(lists), self.reports(*problems):
+                for total in totals:
+                    argument = values.copied(values.decode(data, kind), {})
+                    argument.prices.append(2)
+                    data = values.encode(argument, kind, "it")
+                    self.assertEqual(values.decode(data, kind)._total, total)
+
+    def test_a_change_of_the_fields_that_leaves_a_derived_attribute_as_it_is_is_not_reported(self):
+        quote = values.decode(values.encode(Quote(prices=[1]), Quote, "it"), Quote)
+        quote.prices.append(0)
         with self.reports():
-            self.assertEqual(values.decode(values.encode(cart, Quote, "it"), Quote)._total, 10)
+            self.assertEqual(values.decode(values.encode(quote, Quote, "it"), Quote)._total, 8)
+
+    def test_a_class_of_a_library_can_be_given_a_declaration_from_outside(self):
+        kind = declaring(Login)
+        kind.__stored_attributes__ = ("_password",)
+        with self.reports():
+            self.assertEqual(values.decode(values.encode(login(kind), kind, "it"), kind)._password, "secret")
 
     def test_an_attribute_of_a_new_object_is_kept_and_reported_until_its_class_decides(self):
         for lists, total, problems in [

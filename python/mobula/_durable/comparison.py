@@ -18,7 +18,7 @@ from .attributes import attributes_of, stored_attribute
 from .classes import PLAIN, SCALARS, TRANSIENT, declared_attributes, fields_of, is_model, is_record
 from .details import unset_keys
 from .names import add_attributes
-from .origins import CHANGED, Nature, nature_of, report_unclear
+from .origins import CHANGED, Nature, changed_names, nature_of, report_derived, report_unclear
 from .reading import Mismatch, Reader, Reading, Rules
 
 SEQUENCES = (list, tuple, deque)
@@ -82,9 +82,10 @@ class RoundTrip:
     def _choose_attributes(self, record: Any, rebuilt: Any, comparison: _Comparison, use: Use) -> None:
         kind: Any = type(record)
         declared = {} if use is Use.RELEASE_5 else declared_attributes(kind)
-        if not (differing := comparison.differing.get(id(record), [])) and not declared:
-            return
-        attributes, stored, changed = attributes_of(record), {}, []
+        attributes, differing, stored = attributes_of(record), comparison.differing.get(id(record), []), {}
+        # A changed attribute may equal what the constructor gives, and must not pass for a derived one later.
+        same = {name: it for name, it in attributes.items() if name not in differing and name not in declared}
+        changed = changed_names(record, same) if use in (Use.VALUE, Use.STATE) else []
         for name in {**attributes, **dict.fromkeys(differing)}:
             if not declared.get(name, name in differing):
                 continue
@@ -93,6 +94,7 @@ class RoundTrip:
                 nature = nature_of(record, rebuilt, name, partial(self._is_steady, rebuilt, name))
             if nature is Nature.DERIVED and use is not Use.TRIAL:
                 self._derived.add((id(record), name))
+                report_derived(kind.__name__, name)
             elif name in attributes and (
                 text := stored_attribute(record, name, attributes[name], comparison.parts)
             ):
@@ -101,8 +103,10 @@ class RoundTrip:
                     changed.append(name)
                 elif nature is not None:
                     report_unclear(kind.__name__, name)
+        if changed:
+            stored[CHANGED] = " ".join(changed)
         if stored:
-            self.attributes[id(record)] = {**stored, CHANGED: " ".join(changed)} if changed else stored
+            self.attributes[id(record)] = stored
 
     def _is_steady(self, rebuilt: Any, name: str) -> bool:
         return self._unsteady is not None and name not in self._unsteady.get(id(rebuilt), ())

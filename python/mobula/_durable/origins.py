@@ -1,12 +1,14 @@
 """Tells derived attributes from the others, by what their record held when it was read.
 
-`attributes.py` has the rule. It is unclear in two cases. An attribute that is not what the constructor gives
-may be out of date or a secret, and is stored. One that the constructor gives may depend on more than the
-fields, such as the clock, and is derived again.
+`attributes.py` has the rule. It is unclear in three cases. An attribute that is not what the constructor
+gives may be out of date or a secret, and is stored. One that the constructor gives may depend on more than
+the fields, such as the clock, and is derived again. One that follows the fields may be meant to keep the
+first value of a field.
 
 Two entries belong to the stored format. Among the stored attributes of a record, "__changed__" has the names
-of those that a method of an entity has changed. In the table of `names.py`, "derived" has a checksum for each
-`Class.attribute` that is left to the constructor. It is short, since the attribute may be a secret.
+of those that the program has changed. Such a name has no stored value while the constructor gives the same.
+In the table of `names.py`, "derived" has a checksum for each `Class.attribute` that is left to the
+constructor. It is short, since the attribute may be a secret.
 """
 
 from __future__ import annotations
@@ -65,9 +67,23 @@ def nature_of(record: Any, rebuilt: Any, name: str, is_steady: Callable[[], bool
     was = origin.attributes.get(name, ABSENT)
     if _digest_of(rebuilt, name) == origin.replaced.get(name, was) or not is_steady():
         return Nature.CHANGED if present != was or name in origin.changed else Nature.UNCLEAR
-    is_untouched = present == was and name not in origin.replaced
+    is_untouched = present == was and name not in origin.replaced and name not in origin.changed
     has_other_fields = digest(fields_of(record), repr) != origin.fields
     return Nature.DERIVED if is_untouched and has_other_fields else Nature.UNCLEAR
+
+
+def changed_names(record: Any, attributes: Mapping[str, Any]) -> list[str]:
+    """Those of these attributes that the program has changed, since the record was read or before."""
+    if id(record) not in _origins:
+        return []
+    origin = _origins[id(record)][1]
+    return [
+        name
+        for name, it in attributes.items()
+        if name in origin.changed
+        or name in origin.replaced
+        or digest(it) != origin.attributes.get(name, ABSENT)
+    ]
 
 
 def note_stored(record: Any, stored: Mapping[str, str]) -> None:
@@ -117,6 +133,16 @@ def report_unclear(kind: str, name: str) -> None:
         "%s",
         f"`{kind}.{name}` is no field, but is stored, since it is not what the constructor gives: list it in "
         f"`{STORED}` to keep it, or in `{TRANSIENT}` if it is a secret or has to follow the fields",
+    )
+
+
+@lru_cache(maxsize=1024)
+def report_derived(kind: str, name: str) -> None:
+    """Logs an attribute once."""
+    logging.getLogger("mobula.workflows").warning(
+        "%s",
+        f"`{kind}.{name}` is no field, and gets another value, since the constructor derives it from fields "
+        f"that have changed: list it in `{TRANSIENT}` if that is right, or in `{STORED}` to keep its value",
     )
 
 
