@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import pickle
 import sys
+from dataclasses import is_dataclass
 from functools import partial
 from io import BytesIO
 from types import FunctionType
@@ -47,12 +49,22 @@ else:
             is_by_value = reduced is not NotImplemented and len(reduced) > 2
             if is_by_value and cls.__annotate__ and "__annotations_cache__" not in vars(cls):
                 members, _ = reduced[2]
-                # The types of a record are part of it. Other classes may name what cannot be pickled.
-                if is_typeddict(cls) or issubclass(cls, tuple):
-                    members["__annotations_cache__"] = evaluate_annotations(cls)
-                else:
-                    members["__annotations_cache__"] = get_annotations(cls, format=Format.STRING)
+                members["__annotations_cache__"] = _sent_annotations(cls)
             return reduced
+
+    def _sent_annotations(cls: Any) -> dict[str, Any]:
+        """The types of a record are part of it. Another class may name what cannot be pickled."""
+        values = evaluate_annotations(cls)
+        if is_dataclass(cls) or is_typeddict(cls) or issubclass(cls, tuple):
+            return values
+        texts = get_annotations(cls, format=Format.STRING)
+        return {name: it if _is_importable(it) else texts[name] for name, it in values.items()}
+
+    def _is_importable(kind: Any) -> bool:
+        try:
+            return b"__main__" not in pickle.dumps(kind)
+        except Exception:
+            return False
 
     def _with_readable_annotations(function: FunctionType) -> FunctionType:
         copy = FunctionType(function.__code__, function.__globals__, closure=function.__closure__)

@@ -103,6 +103,17 @@ class Programs(TestCase):
         """
         self.check(source, "{'client': 'Client', 'limit': 'Decimal'}")
 
+    def test_a_class_that_has_been_to_a_task_still_has_its_types(self):
+        source = """
+            class Settings:
+                port: int
+
+            mobula.get(mobula.task(lambda: Settings()).remote())
+            print(Settings.__annotations__)
+        """
+        # Older versions run these programs with `from __future__ import annotations`.
+        self.check(source, str({"port": int if sys.version_info >= (3, 14) else "int"}))
+
     def test_actors_and_keyed_actors_keep_their_state(self):
         source = """
             @dataclass
