@@ -250,6 +250,30 @@ class Replays(unittest.TestCase):
         replay = Run(code, run.events, ["sleep", "pay/1", "page"], run.patches)
         self.assertEqual([values.decode(it.end["Completed"], list) for it in (run, replay)], [["pay/1"]] * 2)
 
+    def test_the_payments_of_a_cancelled_gather_are_unknown_outcomes_however_they_end(self):
+        """PW-1"""
+
+        async def code(flow):
+            child = asyncio.wait_for(flow.child(Workflow("pay/1"), 500), 60)
+            branches = asyncio.gather(step(flow, "look"), step(flow, "pay", once=True), child)
+            try:
+                await asyncio.wait_for(branches, 5)
+            except asyncio.TimeoutError:
+                in_handler = flow.unknown_outcomes
+            await step(flow, "page")
+            return [in_handler, flow.unknown_outcomes]
+
+        for has_begun in True, False:
+            run = Run(code, [{"Output": {"step": 1, "value": b""}}])
+            for name in "pay", "pay/1":
+                if has_begun:
+                    run.finish_named(name)
+                else:
+                    run.tell({"StepCancelled": {"step": run.steps.index(name) + 1}})
+            run.finish_named("page")
+            for it in run, Run(code, run.events, run.steps, run.patches):
+                self.assertEqual(values.decode(it.end["Completed"], list), [["pay", "pay/1"], []])
+
     def test_no_further_payment_begins_after_the_function_has_failed(self):
         async def pay_all(flow):
             while True:

@@ -76,7 +76,7 @@ class Execution:
         #: The steps that the node has cancelled. Their tasks learn of it after the function itself.
         self.held: list[asyncio.Future[Any]] = []
         #: The kinds of the cancelled children that were left behind because they wait for an operator.
-        self.unknown_outcomes: list[str] = []
+        self.left_open: list[str] = []
         self.cancellations = Cancellations(self)
         self.is_cancelled = self.is_cancel_due = self.is_closing = False
 
@@ -179,6 +179,11 @@ class Execution:
         )
         return is_older and self.reached < len(self.recorded) and self.recorded[self.reached] == name
 
+    def unknown_outcomes(self) -> list[str]:
+        """Only the node knows whether an open step has begun, so that must not matter here (PW-1)."""
+        cancelled = [it for it in self.open.values() if it.reports_outcome() and it.is_cancelled()]
+        return self.left_open + [step.name for step in cancelled]
+
     def publish(self, name: str, value: bytes) -> None:
         sizes = {**self.published, name: len(name.encode()) + len(value)}
         if (size := sum(sizes.values())) > PUBLISHED_BYTES_MAX:
@@ -277,7 +282,7 @@ class Execution:
                     f"deploy the code that began it, or use `mobula flows fork --from {number}`",
                 )
         elif outcome == "LeftOpen":
-            self.unknown_outcomes.append(step.name)
+            self.left_open.append(step.name)
             future.cancel()
         elif outcome == "StepCancelled" and step.is_withdrawn:
             future.cancel()

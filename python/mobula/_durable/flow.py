@@ -68,12 +68,12 @@ class Flow:
 
     @property
     def unknown_outcomes(self) -> list[str]:
-        """The kinds of the children that were cancelled, as by a timeout, and may yet have their effect.
+        """The names of the cancelled children, `once` steps and calls of entities that have given no outcome.
 
-        The code has gone on without them, because they wait for an operator. Look here before you repeat
-        the work of a child in another way.
+        They may have had their effect. They are children that wait for an operator, or belong to another
+        task, such as a branch of a `gather`. After a timeout, look here before you await anything else.
         """
-        return list(self._execution.unknown_outcomes)
+        return self._execution.unknown_outcomes()
 
     def options(
         self,
