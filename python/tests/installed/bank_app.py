@@ -264,3 +264,13 @@ async def pair(flow: mobula.Flow, folder: Path) -> list[str]:
     """Its second step is in doubt before its first."""
     once = flow.options(once=True, returns=str)
     return list(await asyncio.gather(once.step(pay_late, folder), once.step(pay_card, 5, to="ben")))
+
+
+@mobula.workflow("bank.checkout/1")
+async def checkout(flow: mobula.Flow) -> list[str]:
+    """In the fixture `left-open-1.sqlite`, it has gone on without its child, and waits for the signal."""
+    try:
+        await asyncio.wait_for(flow.child(card), 1)
+    except asyncio.TimeoutError:
+        await flow.signal("checked")
+    return flow.unknown_outcomes

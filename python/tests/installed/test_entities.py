@@ -299,6 +299,18 @@ class Stored(TestCase):
         self.assertIn(b"schedule daily: paused", subprocess.check_output(flows))
         self.assertIn(b"arguments: 500, to='anna'", subprocess.check_output([*flows, "show", "card"]))
 
+    def test_a_child_that_was_left_open_is_read_from_its_first_format(self):
+        journal = self.folder / "bank.db"
+        shutil.copy(Path(__file__).parents[1] / "fixtures/left-open-1.sqlite", journal)
+        mobula.init(journal=journal, cpus=1)
+        self.addCleanup(mobula.shutdown)
+        (child,) = [it.id for it in mobula.list_workflows(status="stuck")]
+        settle = [find_binary(), "flows", f"--journal={journal}", "settle", child, "--done", "null"]
+        subprocess.run(settle, capture_output=True, check=True)
+        self.assertIsNone(bank_app.card.at(child).result(PATIENCE_S))
+        bank_app.checkout.at("checkout").signal("checked")
+        self.assertEqual(bank_app.checkout.at("checkout").result(PATIENCE_S), ["bank.card/1"])
+
     def test_a_node_has_imported_its_app_before_the_first_call(self):
         lines = ["import mobula, os, pathlib", "pathlib.Path(f'{os.getpid()}.pid').touch()"]
         lines += ["@mobula.entity('probe')", "class Probe:", "    def pid(self) -> int: return os.getpid()"]
