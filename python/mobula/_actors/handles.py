@@ -52,7 +52,11 @@ class ActorMethod:
         self._handle, self._actor, self._name = handle, actor, pickling.plain_text(name)
         handle.route = handle.route or Route()
         unordered = actor.is_concurrent and getattr(actor.notes, "allows_overtaking", False)
-        options = Options(retries=actor.retries, concurrency=actor.concurrency, unordered=unordered)
+        # Only the actors of `mobula.ray` have these notes.
+        lenient = hasattr(actor.notes, "allows_overtaking")
+        options = Options(
+            retries=actor.retries, concurrency=actor.concurrency, unordered=unordered, lenient=lenient
+        )
         self._submitter = Submitter(Request.CALL, f"{actor.name}.{name}", options)
         self._signature = Signature(self._submitter.name, actor.parameters[name])
 

@@ -92,6 +92,7 @@ class Options(NamedTuple):
     prefer_node: str | None = None
     spread: bool = False
     # As in Ray, `memory` sets no limit, and a demand waits even if no node is large enough.
+    # A call with this option does not keep its actor alive after the end of the actor that has sent it.
     lenient: bool = False
     # As in Ray, neither the name nor a handle found by it keeps the actor alive.
     weak_name: bool = False

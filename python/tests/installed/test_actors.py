@@ -105,6 +105,38 @@ class Actors(WithNode):
             mobula.kill(sender)
             eventually(lambda: "3 calls, the first of Counter.call, were dropped" in errors.getvalue())
 
+    def test_the_driver_is_told_of_an_actor_that_only_the_calls_of_an_ended_sender_keep(self):
+        # TO-5
+        def send(actor, folder):
+            actor.call.remote(eventually, (folder / "gate").exists)
+            return os.getpid()
+
+        def create_and_send(folder):
+            return send(helper_class.remote(), folder)
+
+        helper_class = mobula.actor(type("Helper", (), {"call": lambda _, function, *args: function(*args)}))
+        held = Counter.remote()
+        with redirect_stderr(io.StringIO()) as errors:
+            pid = get(Counter.remote().call.remote(send, held, self.folder))
+            eventually(lambda: has_ended(pid))
+            get(Counter.remote().call.remote(create_and_send, self.folder))
+            eventually(lambda: "an actor Helper stays alive" in errors.getvalue())
+            (self.folder / "gate").touch()
+        self.assertRegex(errors.getvalue(), r"\Amobula: an actor Helper .* `mobula.kill` .*\n\Z")
+
+    def test_calls_that_their_living_sender_cuts_short_are_not_reported(self):
+        # TO-5
+        with redirect_stderr(io.StringIO()) as errors:
+            for _ in range(5):
+                actor = Counter.remote()
+                pid = get(actor.call.remote(os.getpid))
+                actor.add.remote(1)
+                actor.add.remote(1)
+                mobula.kill(actor)
+                del actor
+                eventually(lambda pid=pid: has_ended(pid))
+        self.assertEqual(errors.getvalue(), "")
+
     def test_the_death_of_a_caller_ends_a_chain_of_endless_calls(self):
         # TO-5
         def descend(depth, file):

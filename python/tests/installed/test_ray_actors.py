@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import gc
+import io
 import os
 import sys
 import threading
@@ -286,6 +287,34 @@ class Ends(WithNode):
         del actor
         eventually(lambda: has_ended(pid))
         self.assertTrue(marker.exists())
+
+    def test_an_actor_with_an_endless_call_ends_with_its_owner(self):
+        @ray.remote
+        class Sampler:
+            def pid(self):
+                return os.getpid()
+
+            def run(self):
+                threading.Event().wait()
+
+        @ray.remote
+        class Trial:
+            def train(self):
+                self.sampler = Sampler.remote()
+                pid = ray.get(self.sampler.pid.remote())
+                self.sampler.run.remote()
+                return pid
+
+        for way in "handle", "exit":
+            trial = Trial.remote()
+            pid = get(trial.train.remote())
+            with contextlib.redirect_stderr(io.StringIO()) as errors:
+                if way == "exit":
+                    trial.__ray_terminate__.remote()
+                else:
+                    del trial
+                eventually(lambda pid=pid: has_ended(pid))
+                eventually(lambda errors=errors: "a call of Sampler.run was dropped" in errors.getvalue())
 
     def test_an_actor_that_exits_is_not_restarted(self):
         def exit_and_catch():

@@ -22,8 +22,8 @@ pub(super) struct Call {
     pub(super) recipe: Recipe,
     losses: Losses,
     progress: Progress,
-    /// In an offer, gets the call that takes its place.
-    pub(super) successor: Option<oneshot::Receiver<Box<Self>>>,
+    /// In an offer, gets the call that takes its place, or `None` if its process has ended with an open channel.
+    pub(super) successor: Option<oneshot::Receiver<Option<Box<Self>>>>,
     /// Counts the call among the unfinished work of its owner. This bounds the queue.
     _admission: OwnedSemaphorePermit,
 }
@@ -81,14 +81,14 @@ impl Call {
                 outcome = attempt.outcome(&self.recipe.plan.name) => {
                     // This tells the process to close the channel.
                     drop(self);
-                    return successor.await.map_or(Next::Nothing, |call| call.conclude(outcome, actor));
+                    return successor.await.ok().flatten().map_or(Next::Nothing, |call| call.conclude(outcome, actor));
                 }
                 call = &mut successor => match call {
-                    Ok(call) => self = call,
-                    Err(_) => {
+                    Ok(Some(call)) => self = call,
+                    closed => {
                         // If the process has died, the worker may still have its last call to run.
                         return match attempt.outcome(&self.recipe.plan.name).await {
-                            Outcome::Lost(..) => Next::Dropped(self.recipe.plan),
+                            Outcome::Lost(..) if closed.is_ok() => Next::Dropped(self.recipe.plan),
                             _ => Next::Nothing,
                         };
                     }

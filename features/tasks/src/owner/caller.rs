@@ -15,8 +15,9 @@
 //! - **TO-4** The offer of a channel stays in flight until its channel has ended on both sides. A call
 //!   that is handed over takes its place there, so TO-2 and TO-3 hold for that call too.
 //! - **TO-5** Calls keep their actor alive only while somebody has the [`Caller`], or waits for one of them.
-//!   The calls of a process that has ended in order still count as awaited. Calls that end with their actor,
-//!   and whose error nobody gets, are reported.
+//!   The calls of a process that has ended in order still count as awaited, unless an actor has sent them to
+//!   one of `mobula.ray`. The driver is told if they alone keep their actor alive for long, and if calls end with
+//!   their actor when nobody is left to get that error.
 //! - **TO-6** A call whose result is lost keeps its number, so it runs before those that wait for that result.
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use mobula_actors::carrier::BoxFuture;
+use mobula_actors::demand::Mark;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
@@ -37,7 +39,7 @@ use super::handle::{Handle, Input};
 use super::placing::Plan;
 use super::recipes::Cost;
 use crate::error::TaskError;
-use crate::limits::ACTOR_CALLS_MAX;
+use crate::limits::{ACTOR_CALLS_MAX, KEPT_ALIVE_NOTICE_AFTER};
 use crate::line::Line;
 use crate::protocol::{JobMsg, LAST_HANDLE, LeaseRef, REJOIN_PAUSE};
 use crate::stats::Stats;
@@ -52,13 +54,15 @@ pub(crate) struct Caller {
 
 /// The offer of a channel. Dropping it says that no call on the channel is unanswered.
 pub(crate) struct Offer {
-    successor: oneshot::Sender<Box<Call>>,
+    successor: oneshot::Sender<Option<Box<Call>>>,
     waiter: Waiter,
 }
 
 /// How the process of a [`Caller`] has ended, unless it has died (TO-5).
 pub(crate) enum Farewell {
-    /// It was a worker that was no longer needed, or an actor that has moved or has ended itself.
+    /// It has run tasks, and was no longer needed.
+    Retired,
+    /// It was an actor that has moved or has ended itself.
     Orderly,
     /// It was an actor that was stopped between its calls. Only its creator knows why, which this weak handle asks.
     Stopped(Handle),
@@ -77,7 +81,13 @@ struct CallQueue<'a> {
 }
 
 impl Caller {
-    pub(crate) fn new(owner: Arc<Owner>, actor: Handle, farewell: Arc<OnceLock<Farewell>>) -> Self {
+    /// `plan` is that of any call to the actor.
+    pub(crate) fn new(
+        owner: Arc<Owner>,
+        actor: Handle,
+        plan: Arc<Plan>,
+        farewell: Arc<OnceLock<Farewell>>,
+    ) -> Self {
         let ((queue, new), (waiter, abandoned)) = (mpsc::unbounded_channel(), oneshot::channel());
         tokio::spawn(async move {
             let (actor, (unsent, finished, dropped)) = (Mutex::new(actor), Default::default());
@@ -86,7 +96,7 @@ impl Caller {
             tokio::select! {
                 biased;
                 () = calls.serve() => {}
-                () = Box::pin(let_go(&owner, &actor, abandoned, &farewell)) => {}
+                () = Box::pin(let_go(&owner, &actor, &plan, abandoned, &farewell)) => {}
             }
             Box::pin(report_dropped(&calls.dropped)).await;
         });
@@ -138,7 +148,12 @@ impl Offer {
         plan: Arc<Plan>,
         inputs: Vec<Input>,
     ) -> Arc<Source> {
-        Call::start(owner, self.waiter, plan, inputs, |call| drop(self.successor.send(call)))
+        Call::start(owner, self.waiter, plan, inputs, |call| drop(self.successor.send(Some(call))))
+    }
+
+    /// Says that the process has ended without closing the channel, so a call on it may be unanswered.
+    pub(crate) fn abandon(self) {
+        drop(self.successor.send(None));
     }
 }
 
@@ -261,11 +276,15 @@ impl CallQueue<'_> {
 async fn let_go(
     owner: &Owner,
     actor: &Mutex<Handle>,
+    plan: &Plan,
     abandoned: oneshot::Receiver<()>,
     farewell: &OnceLock<Farewell>,
 ) {
     let _ = abandoned.await;
     let is_orderly = match farewell.get() {
+        Some(Farewell::Retired) => true,
+        // Only `mobula.ray` sets this mark on calls. In Ray, an actor ends with its owner.
+        _ if plan.class.demand.is_marked(Mark::Lenient) => false,
         Some(Farewell::Stopped(itself)) => {
             matches!(owner.resolve(itself, 0).await, Err(TaskError::ActorDied(why)) if why == LAST_HANDLE)
         }
@@ -273,8 +292,10 @@ async fn let_go(
     };
     if is_orderly {
         let mut stop = owner.workers.subscribe();
-        // The owner has the sender, so this cannot fail.
-        let _ = stop.wait_for(|should_end| *should_end).await;
+        tokio::select! {
+            _ = stop.wait_for(|should_end| *should_end) => {}
+            () = report_kept_alive(owner, actor, plan) => {}
+        }
         tracing::warn!(
             target: "mobula::tasks",
             "the node stops, so calls that an actor or a task has sent before its end may be dropped"
@@ -288,17 +309,42 @@ async fn let_go(
     std::future::pending().await
 }
 
-/// Tells the driver. The log has no warning, because it is usual for calls to end with their driver.
+/// Tells the driver once that a queue has the last handle of its actor. Never returns.
+async fn report_kept_alive(owner: &Owner, actor: &Mutex<Handle>, plan: &Plan) {
+    // Only the node that has created an actor knows whether there are other handles.
+    let is_last = || matches!(&*actor.lock(), Handle::Local(it) if Arc::strong_count(it) == 1);
+    loop {
+        tokio::time::sleep(KEPT_ALIVE_NOTICE_AFTER).await;
+        if is_last() {
+            break;
+        }
+    }
+    let strong = actor.lock().clone();
+    if owner.weak_handle(strong).await.is_some() {
+        let name = plan.name.rsplit_once('.').map_or(&*plan.name, |(class, _method)| class);
+        let text = format!(
+            "an actor {name} stays alive, with all that it has reserved, only for the calls of a sender that has ended: if they never return, end it with `mobula.kill` before its sender ends"
+        );
+        tell_driver(plan, &text).await;
+    }
+    std::future::pending().await
+}
+
 async fn report_dropped(calls: &[Arc<Plan>]) {
-    let Some(Plan { name, job, .. }) = calls.first().map(Arc::as_ref) else { return };
+    let Some(plan @ Plan { name, .. }) = calls.first().map(Arc::as_ref) else { return };
     let calls = match calls.len() {
         1 => format!("a call of {name} was"),
         count => format!("{count} calls, the first of {name}, were"),
     };
     let text =
         format!("{calls} dropped or cut short, because both the sender and the actor have ended");
+    tell_driver(plan, &text).await;
+}
+
+/// The log has no warning, because it is usual for calls to end with their driver.
+async fn tell_driver(plan: &Plan, text: &str) {
     tracing::info!(target: "mobula::tasks", "{text}");
-    if let Some(job) = job {
+    if let Some(job) = &plan.job {
         // The first byte stands for standard error. A driver that has ended needs no report.
         let _ = job.call(|shown| JobMsg::Output(format!("2mobula: {text}\n").into(), shown)).await;
     }

@@ -203,7 +203,7 @@ impl Client {
         match (frame.kind, frame.inputs.as_slice()) {
             (Kind::Call, [id, ids @ ..]) => {
                 let inputs = self.inputs(data, ids)?;
-                Ok(self.caller(*id)?.call(&self.owner, plan, inputs))
+                Ok(self.caller(*id, &plan)?.call(&self.owner, plan, inputs))
             }
             (_, ids) => {
                 let offer = self.offer.take_if(|(of_plan, _)| *of_plan == frame.argument);
@@ -212,13 +212,14 @@ impl Client {
         }
     }
 
-    fn caller(&mut self, id: u64) -> Result<Caller, TaskError> {
+    fn caller(&mut self, id: u64, plan: &Arc<Plan>) -> Result<Caller, TaskError> {
         let actor = self.get(id)?;
         // A killed actor takes a moment to end, in which it would still answer.
         if self.cancelled.contains(&id) || actor.is_cancelled() {
             return Err(TaskError::killed());
         }
-        let new = || Caller::new(self.owner.clone(), actor, self.outbox.farewell.clone());
+        let new =
+            || Caller::new(self.owner.clone(), actor, plan.clone(), self.outbox.farewell.clone());
         Ok(self.callers.entry(id).or_insert_with(new).clone())
     }
 

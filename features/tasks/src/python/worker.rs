@@ -124,7 +124,7 @@ impl Worker {
                     _ = all.wait_for(|should_end| *should_end) => "ended with its node",
                     () = sender.closed() => {
                         if own.actor.get().is_none() {
-                            own.farewell.get_or_init(|| Farewell::Orderly);
+                            own.farewell.get_or_init(|| Farewell::Retired);
                         }
                         "is no longer needed"
                     }

@@ -45,12 +45,22 @@ impl Channel {
     }
 }
 
+impl Drop for Client {
+    fn drop(&mut self) {
+        for (_, channel) in self.channels.drain() {
+            if let Channel::ToActor { offer: Some(offer), .. } = channel {
+                offer.abandon();
+            }
+        }
+    }
+}
+
 impl Client {
     /// Reports when the process must close the channel: after its term, or when the run has ended.
     pub(super) fn offer(&mut self, frame: &Frame, id: u64, term_ms: u64) -> Result<(), TaskError> {
         let (actor, plan) = (self.get(id)?, self.plan(frame.argument)?);
         let inputs = self.inputs(Source::ready(Ok(self.value(frame)?)), &[])?;
-        let caller = self.caller(id)?;
+        let caller = self.caller(id, &plan)?;
         let (outcome, offer) = caller.offer(&self.owner, &plan, inputs);
         let released = Arc::new(Notify::new());
         let channel =

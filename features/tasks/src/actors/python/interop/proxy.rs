@@ -101,8 +101,8 @@ impl Link {
                 is_unordered: false,
                 stats: owner.stats.of(name),
             });
-            let caller =
-                Caller::new(owner.clone(), actor.clone(), Arc::new(Farewell::Orderly.into()));
+            let farewell = Arc::new(Farewell::Retired.into());
+            let caller = Caller::new(owner.clone(), actor.clone(), plan.clone(), farewell);
             let room = Arc::new(Semaphore::new(ACTOR_CALLS_MAX));
             Ok(Self { owner, actor, caller, plan, room, watcher: None })
         })
