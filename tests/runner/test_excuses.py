@@ -25,6 +25,11 @@ class Judging(unittest.TestCase):
         others = Outcomes(["test_shop.Orders.test_other"], {}, {"test_shop.Order": "needs pandas"})
         self.assertIn("it does not exist", objections(others, [EXCUSE])[TEST])
 
+    def test_an_excuse_for_some_runs_lets_its_test_pass_but_needs_it_to_exist(self) -> None:
+        excuses = [EXCUSE._replace(may_pass=True)]
+        self.assertEqual(objections(Outcomes([TEST], {}, {}), excuses), {})
+        self.assertIn("it does not exist", objections(Outcomes([], {}, {}), excuses)[TEST])
+
     def test_an_excuse_stays_if_its_test_is_skipped(self) -> None:
         for skipped in TEST, "test_shop.Orders", "test_shop":
             self.assertEqual(objections(Outcomes([], {}, {skipped: "needs pandas"}), [EXCUSE]), {})

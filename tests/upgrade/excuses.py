@@ -28,6 +28,8 @@ class Excuse(NamedTuple):
     test: str
     #: A text that each failure of the test must contain, so that the excuse covers no other failure.
     message: str
+    #: Whether the test meets the case only in some runs.
+    may_pass: bool = False
 
     @property
     def file(self) -> str:
@@ -46,12 +48,12 @@ def read_excuses(path: Path, files: Mapping[str, Container[str]] | None = None) 
     parser.read_string(path.read_text(encoding="utf-8"), path.name)
     for title in parser.sections():
         section = parser[title]
-        if set(section) != {"reason", "failures"} or section["reason"] not in REASONS:
+        if set(section) - {"may pass"} != {"reason", "failures"} or section["reason"] not in REASONS:
             sys.exit(f"FAILED: [{title}] in {path.name} needs `failures`, and a `reason` out of {REASONS}")
         for line in section["failures"].strip().splitlines():
             if not (parts := re.fullmatch(r"([\d.]+)(?:/([\d.]+))? (\S+): (.+)", line)):
                 sys.exit(f"FAILED: {line!r} in {path.name} must have the form `RELEASE TEST: MESSAGE`")
-            excuses.append(excuse := Excuse(*parts.groups("")))
+            excuses.append(excuse := Excuse(*parts.groups(""), section.getboolean("may pass", False)))
             if files and not excuse.is_of_rust and excuse.file not in files.get(excuse.release, ()):
                 sys.exit(f"FAILED: {excuse.release} has no {excuse.file}; remove its excuse from {path.name}")
     return excuses
@@ -63,7 +65,8 @@ def objections(outcomes: Outcomes, excuses: list[Excuse]) -> dict[str, str]:
     for test, tracebacks in outcomes.failed.items():
         if unexcused := [it for it in tracebacks if test not in messages or messages[test] not in it]:
             found[test] = "\n".join(unexcused)
-    for test in sorted(messages.keys() - outcomes.failed.keys()):
+    lucky = {it.test for it in excuses if it.may_pass and it.test in outcomes.passed}
+    for test in sorted(messages.keys() - outcomes.failed.keys() - lucky):
         # A module or a class that is skipped or fails as a whole does not name its tests.
         if not any(f"{test}.".startswith(f"{it}.") for it in [*outcomes.skipped, *outcomes.failed]):
             found[test] = f"it {'passes' if test in outcomes.passed else 'does not exist'}; remove its excuse"
