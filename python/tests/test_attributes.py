@@ -376,6 +376,18 @@ class Identity(Case):
         ]:
             self.assertNotEqual(self.identity(first, kind), self.identity(second, kind))
 
+    def test_an_attribute_that_the_program_has_kept_in_step_changes_no_request(self):
+        quote = values.decode(values.encode(Quote(prices=[1]), Quote, "it"), Quote)
+        quote.prices.append(2)
+        quote._total += 2
+        for encode in (
+            lambda it: values.encode_argument(it, Quote, "it"),
+            lambda it: values.encode_identified(it, Quote, "it"),
+            lambda it: values.encode_signal("it", it),
+            lambda it: values.encode_signal("it", [it]),
+        ):
+            self.assertEqual(encode(quote), encode(Quote(prices=[1, 2])))
+
     def test_the_identity_whose_hash_is_stored_stays_the_same(self):
         stored = (
             b"\x81\xa0\x92\x92\xa1a\x81\xa3set\x92\x00\x08\x92\xa1b\x81\xa5Login\x81\xa0\x92\x92\xa8currency\xa3EUR\x92\xa4na"

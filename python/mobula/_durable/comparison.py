@@ -40,6 +40,8 @@ class Use(Enum):
     VALUE = auto()
     #: The state of an entity, in which an attribute that a method has changed needs no warning.
     STATE = auto()
+    #: An argument or a signal. Release 0.5.0 knows a repeat by its bytes, so it gets no marks of changes.
+    SENT = auto()
     #: Its writer compares the result with the value, so no attribute may follow the fields.
     TRIAL = auto()
     #: Only for the hash that release 0.5.0 gave to a call. It stored whatever would be lost.

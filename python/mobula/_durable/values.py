@@ -129,12 +129,13 @@ def encode_argument(value: Any, kind: Any, what: str) -> bytes:
 
     Release 0.5.0 identifies a call with an idempotency key by these bytes, so they must not vary needlessly.
     """
-    return _within(VALUE_BYTES_MAX, _checked(value, kind, what, VALUE_BYTES_MAX, None).as_argument(), what)
+    checked = _checked(value, kind, what, VALUE_BYTES_MAX, None, use=Use.SENT)
+    return _within(VALUE_BYTES_MAX, checked.as_argument(), what)
 
 
 def encode_identified(value: Any, kind: Any, what: str) -> Argument:
     """Like `encode_argument`, for a call with an idempotency key."""
-    check = partial(_checked, value, kind, what, VALUE_BYTES_MAX, None)
+    check = partial(_checked, value, kind, what, VALUE_BYTES_MAX, None, use=Use.SENT)
     checked = check()
     data = in_release_5 = in_release_4 = _within(VALUE_BYTES_MAX, checked.as_argument(), what)
     # A value that an earlier release refused has no hash there.
@@ -149,7 +150,7 @@ def encode_identified(value: Any, kind: Any, what: str) -> Argument:
 def encode_untyped(value: Any, what: str) -> bytes:
     """Like `encode`, for a value whose type only its receiver states."""
     if _fields(value) is not None:
-        return encode(value, type(value), what)
+        return encode(value, type(value), what, use=Use.SENT)
     data = _encoded(value, what)
     attributes: dict[int, dict[str, str]] = {}
     sums: Counter[str] = Counter()
@@ -436,7 +437,7 @@ def _checked_parts(value: Any, what: str) -> Iterator[_Checked]:
             reader_of(type(value))
         except TypeError:
             return  # Its annotations cannot be resolved, but the receiver may have a class of its own.
-        yield _checked(value, type(value), what, VALUE_BYTES_MAX, None)
+        yield _checked(value, type(value), what, VALUE_BYTES_MAX, None, use=Use.SENT)
     elif isinstance(value, Mapping):
         times = [key for key in value if type(key) in (datetime, time)]
         yield from _checked_parts([*times, *value.values()], what)
