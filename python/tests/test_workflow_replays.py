@@ -274,6 +274,20 @@ class Replays(unittest.TestCase):
             for it in run, Run(code, run.events, run.steps, run.patches):
                 self.assertEqual(values.decode(it.end["Completed"], list), [["pay", "pay/1"], []])
 
+    def test_a_payment_that_the_cancellation_has_not_reached_yet_is_an_unknown_outcome(self):
+        async def code(flow):
+            payment = step(flow, "pay", once=True)
+            for _ in range(5):
+                payment = asyncio.wait_for(payment, 60)
+            try:
+                await asyncio.wait_for(asyncio.gather(step(flow, "look"), payment), 5)
+            except asyncio.TimeoutError:
+                return flow.unknown_outcomes
+
+        run = Run(code, [{"Output": {"step": 1, "value": b""}}])
+        run.finish_named("pay")
+        self.assertEqual(values.decode(run.end["Completed"], list), ["pay"])
+
     def test_no_further_payment_begins_after_the_function_has_failed(self):
         async def pay_all(flow):
             while True:

@@ -181,8 +181,7 @@ class Execution:
 
     def unknown_outcomes(self) -> list[str]:
         """Only the node knows whether an open step has begun, so that must not matter here (PW-1)."""
-        cancelled = [it for it in self.open.values() if it.reports_outcome() and it.is_cancelled()]
-        return self.left_open + [step.name for step in cancelled]
+        return self.left_open + [step.name for step in self.open.values() if step.reports_outcome()]
 
     def publish(self, name: str, value: bytes) -> None:
         sizes = {**self.published, name: len(name.encode()) + len(value)}

@@ -68,7 +68,7 @@ class Flow:
 
     @property
     def unknown_outcomes(self) -> list[str]:
-        """The names of the cancelled children, `once` steps and calls of entities that have given no outcome.
+        """The names of the children, `once` steps and calls of entities that have given no outcome yet.
 
         They may have had their effect. They are children that wait for an operator, or belong to another
         task, such as a branch of a `gather`. After a timeout, look here before you await anything else.

@@ -123,10 +123,6 @@ class Step:
         """Whether the code learns how it has ended once it has begun, whatever is cancelled."""
         return self.runs_once() or self.action in ("Call", "Child")
 
-    def is_cancelled(self) -> bool:
-        """Whether its task was cancelled, even if that has not run since."""
-        return self.is_withdrawn or (isinstance(self.waiter, asyncio.Future) and self.waiter.cancelled())
-
     def is_tool(self) -> bool:
         """Whether an agent framework gets its output, which drops that when it is cancelled."""
         return self.options.settled_by is not None
