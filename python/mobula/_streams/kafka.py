@@ -5,7 +5,7 @@ from __future__ import annotations
 from base64 import b64decode
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, Callable
+from typing import Any, Callable, Optional
 
 from msgspec import Struct
 
@@ -18,17 +18,18 @@ from .sinks import Sink
 from .sources import Place, Source
 
 
+# msgspec evaluates these annotations, and Python 3.9 has no `|` for types.
 class KafkaRecord(Struct, frozen=True):
     """A record of Kafka with all its parts."""
 
     #: Its key, if it has one.
-    key: bytes | None
+    key: Optional[bytes]  # noqa: UP045
     #: Its value, or `None` for a tombstone.
-    value: bytes | None
+    value: Optional[bytes]  # noqa: UP045
     #: The names and the values of its headers in their order. A name may occur more than once.
-    headers: list[tuple[str, bytes | None]]
+    headers: list[tuple[str, Optional[bytes]]]  # noqa: UP045
     #: The broker's timestamp in milliseconds since 1970, if it has one.
-    time: int | None
+    time: Optional[int]  # noqa: UP045
     #: The number of its partition.
     partition: int
     #: Its offset in that partition.
