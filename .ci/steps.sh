@@ -93,6 +93,10 @@ data_tools() {
     pip_install 'confluent-kafka[avro]' flask flask-cors 'moto[s3]' 'onnxruntime; python_version < "3.15"' websockets
 }
 
+table_formats() {
+    pip_install --compile deltalake 'pyiceberg[pyiceberg-core,sql-sqlite]>=0.12,<0.13' pylance
+}
+
 example() {
     "$target/debug/examples/$1" "${@:2}"
 }
