@@ -47,7 +47,7 @@ NEEDS_NEWER_LIBRARY = (
     "in test_the_conventions_of_spark",
     # DuckDB 1.4 lacks a setting, and pydantic 2.13 takes a dict in a nested union for the model beside it.
     'Could not set option "file_search_path"',
-    "in test_so_does_a_value_of_local_times_and_private_state",
+    "('dic[69 chars]', ('Class0', ('dict',",
     # These run queries in child processes, whose errors are not part of the failure.
     "in test_a_killed_job_keeps_its_finished_step_and_refuses_other_code_for_it",
     "in write_in_two_runs",

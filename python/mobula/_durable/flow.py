@@ -55,7 +55,7 @@ class Flow:
 
     Each method returns a coroutine, and any number of them can run at a time with `asyncio.gather`,
     `asyncio.wait` or tasks. Cancelling one cancels its step. A `once` step, a call of an entity or a child
-    that has begun gives its outcome first, unless it is among the `unknown_outcomes`.
+    that has begun gives its outcome first, unless it is a child that waits for an operator.
     """
 
     def __init__(self, execution: Execution, options: Options) -> None:
