@@ -92,10 +92,12 @@ class Schedule:
         attempt = report.metrics["attempt"]
         if report.rank != self.rank or attempt == self.disturbed:
             return
-        began = self.began.setdefault(attempt, time.monotonic())
-        if not self.left:
+        if attempt not in self.began:
+            # Only the next report shows that all ranks have noted a step, since they gather before each one.
+            self.began[attempt] = time.monotonic()
+        elif not self.left:
             (self.test.folder / "enough").touch()
-        elif time.monotonic() - began >= self.interval_s:
+        elif time.monotonic() - self.began[attempt] >= self.interval_s:
             self.disturbed = attempt
             self.nodes.append(self.test.disturb(report.metrics["node"], self.left.pop(0)))
             self.test.add_node()
