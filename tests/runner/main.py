@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import signal
 import subprocess
 import sys
 import time
@@ -24,8 +23,6 @@ THREADS_PER_JOB = 2
 def main() -> int:
     arguments = parse_arguments()
     tier = TIERS[arguments.tier].only(arguments.only) if arguments.only else TIERS[arguments.tier]
-    sys.stdout.reconfigure(line_buffering=True)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     cargo.use_lean_builds()
     try:
         if arguments.skips:
@@ -36,12 +33,8 @@ def main() -> int:
             prepare(tier)
         else:
             return int(not run(tier, arguments.only, arguments.jobs))
-    except subprocess.CalledProcessError as error:
-        sys.exit(f"FAILED: {' '.join(map(str, error.cmd[:4]))} ... ended with status {error.returncode}")
     except FileNotFoundError as error:
         sys.exit(f"FAILED: {error.filename} is missing; the tests need Rust, a C compiler and Python")
-    except KeyboardInterrupt:
-        return 130
     return 0
 
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 import argparse
 import difflib
 import os
-import signal
 import subprocess
 import sys
 import tempfile
@@ -22,6 +21,7 @@ sys.dont_write_bytecode = True
 from versions import CHECKOUT, CRATES, PREVIOUS, TOO_OLD, Version  # noqa: E402
 
 # isort: split
+from runner import run_command  # noqa: E402
 from runner.install import VENV, install_libraries  # noqa: E402
 from runner.jobs import kill  # noqa: E402
 
@@ -40,14 +40,8 @@ class Outcome(NamedTuple):
 
 def main() -> int:
     arguments = parse_arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        install_libraries()
-        old, new = (run(Version(name), arguments) for name in (arguments.release, CHECKOUT))
-    except subprocess.CalledProcessError as error:
-        sys.exit(f"FAILED: {' '.join(map(str, error.cmd[:4]))} ... ended with status {error.returncode}")
-    except KeyboardInterrupt:
-        return 130
+    install_libraries()
+    old, new = (run(Version(name), arguments) for name in (arguments.release, CHECKOUT))
     if old == new and not new.end.startswith("exit code"):
         print(*new.lines(), "-- nothing was compared", sep="\n")
         return 1
@@ -110,4 +104,4 @@ def observe(command: list[str], folder: Path, timeout: float) -> Outcome:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_command(main)

@@ -12,7 +12,6 @@ import json
 import os
 import re
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -27,7 +26,7 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(HERE.parent))
 
 from excuses import Excuse, Outcomes, objections, read_excuses  # noqa: E402
-from runner import ROOT, TARGET, skips  # noqa: E402
+from runner import ROOT, TARGET, run_command, skips  # noqa: E402
 from runner.jobs import Job, Queue, Result  # noqa: E402
 from runner.main import JOBS, urgency  # noqa: E402
 from unchanged import tests_of  # noqa: E402
@@ -78,27 +77,20 @@ class Run(NamedTuple):
 
 def main() -> int:
     arguments = parse_arguments()
-    sys.stdout.reconfigure(line_buffering=True)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     program = arguments.program.resolve()
     if not program.is_file():
         sys.exit(f"FAILED: {program} is missing; `tests/run features --no-run` builds it")
-    try:
-        files = {release: files_of(folder_of(release, program)) for release in RELEASES}
-        excuses = read_excuses(HERE / "excuses.ini", files)
-        chosen = choose(
-            {release: files[release] for release in RELEASES if release in arguments.release}, arguments.only
-        )
-        chosen = list(without_repeats(chosen, excuses))
-        environments = {python: prepare(python, program) for python in arguments.python}
-        runs = [
-            Run(release, it, *rest) for it in environments if environments[it] for release, *rest in chosen
-        ]
-        return int(not run_all(runs, environments, excuses, program, arguments.jobs))
-    except subprocess.CalledProcessError as error:
-        sys.exit(f"FAILED: {' '.join(map(str, error.cmd[:4]))} ... ended with status {error.returncode}")
-    except KeyboardInterrupt:
-        return 130
+    files = {release: files_of(folder_of(release, program)) for release in RELEASES}
+    excuses = read_excuses(HERE / "excuses.ini", files)
+    chosen = choose(
+        {release: files[release] for release in RELEASES if release in arguments.release}, arguments.only
+    )
+    chosen = list(without_repeats(chosen, excuses))
+    environments = {python: prepare(python, program) for python in arguments.python}
+    runs = [
+        Run(release, it, *rest) for it in environments if environments[it] for release, *rest in chosen
+    ]
+    return int(not run_all(runs, environments, excuses, program, arguments.jobs))
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -172,10 +164,10 @@ def prepare(python: str, program: Path) -> Path | None:
     if interpreter is None:
         print(f"SKIPPED: released_programs needs Python {python} (put python{python} or micromamba on PATH)")
         return None
-    target = TARGET if python == THIS_PYTHON else FOLDER / f"python{python}"
+    venv = (TARGET if python == THIS_PYTHON else FOLDER / f"python{python}") / "venv"
     command = [interpreter, ROOT / "tests/run", "features", "--install", program]
-    subprocess.run(command, env={**os.environ, "CARGO_TARGET_DIR": str(target)}, check=True)
-    return target / "venv"
+    subprocess.run(command, env={**os.environ, "MOBULA_TEST_VENV": str(venv)}, check=True)
+    return venv
 
 
 def find_interpreter(python: str) -> str | None:
@@ -266,4 +258,4 @@ def show(result: Result, outcomes: Outcomes, found: dict[str, str], skip_lines: 
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_command(main)

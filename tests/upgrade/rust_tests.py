@@ -11,7 +11,6 @@ import argparse
 import os
 import re
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -24,7 +23,7 @@ from excuses import Outcomes, objections, read_excuses  # noqa: E402
 from versions import PREVIOUS, ROOT, TARGET, unpack  # noqa: E402
 
 # isort: split
-from runner import cache, cargo, skips, tiers  # noqa: E402
+from runner import cache, cargo, run_command, skips, tiers  # noqa: E402
 from runner.jobs import Queue, Result  # noqa: E402
 from runner.main import JOBS, jobs_of, show, urgency  # noqa: E402
 
@@ -47,18 +46,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", metavar="TEXT", help="build and run only jobs with this in their name")
     only = parser.parse_args().only
-    sys.stdout.reconfigure(line_buffering=True)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     cargo.use_lean_builds()
     os.environ["CARGO_TARGET_DIR"] = str(FOLDER / "target")
-    try:
-        root = overlay()
-        cache.restore(FOLDER / "target")
-        return int(not run(PUBLIC.only(only) if only else PUBLIC, root))
-    except subprocess.CalledProcessError as error:
-        sys.exit(f"FAILED: {' '.join(map(str, error.cmd[:4]))} ... ended with status {error.returncode}")
-    except KeyboardInterrupt:
-        return 130
+    root = overlay()
+    cache.restore(FOLDER / "target")
+    return int(not run(PUBLIC.only(only) if only else PUBLIC, root))
 
 
 def overlay() -> Path:
@@ -112,4 +104,4 @@ def failures_of(program: str, result: Result) -> dict[str, list[str]]:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_command(main)
