@@ -155,7 +155,7 @@ def login(kind=Login, password="secret", **fields):
 class Case(unittest.TestCase):
     @contextmanager
     def reports(self, *problems, besides=None):
-        for cache in (origins.report_unclear, origins.report_derived, values._reported, values._log_once):
+        for cache in (origins.report, values._reported, values._log_once):
             cache.cache_clear()
         with mock.patch("logging.Logger.warning") as warning:
             yield

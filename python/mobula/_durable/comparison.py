@@ -18,7 +18,7 @@ from .attributes import attributes_of, stored_attribute
 from .classes import PLAIN, SCALARS, TRANSIENT, declared_attributes, fields_of, is_model, is_record
 from .details import unset_keys
 from .names import add_attributes
-from .origins import CHANGED, Nature, changed_names, nature_of, report_derived, report_unclear
+from .origins import CHANGED, Nature, changed_names, nature_of, report
 from .reading import Mismatch, Reader, Reading, Rules
 
 SEQUENCES = (list, tuple, deque)
@@ -96,7 +96,7 @@ class RoundTrip:
                 nature = nature_of(record, rebuilt, name, partial(self._is_steady, rebuilt, name))
             if nature is Nature.DERIVED and use is not Use.TRIAL:
                 self._derived.add((id(record), name))
-                report_derived(kind.__name__, name)
+                report(kind.__name__, name, is_derived=True)
             elif name in attributes and (
                 text := stored_attribute(record, name, attributes[name], comparison.parts)
             ):
@@ -104,7 +104,7 @@ class RoundTrip:
                 if nature is Nature.CHANGED and use is Use.STATE:
                     changed.append(name)
                 elif nature is not None:
-                    report_unclear(kind.__name__, name)
+                    report(kind.__name__, name, is_derived=False)
         if changed:
             stored[CHANGED] = " ".join(changed)
         if stored:

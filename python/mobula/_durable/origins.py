@@ -126,24 +126,17 @@ def doubts_about(written: Mapping[str, int], read: Mapping[str, int], has_waived
     ]
 
 
-@lru_cache(maxsize=1024)
-def report_unclear(kind: str, name: str) -> None:
-    """Logs an attribute once."""
-    logging.getLogger("mobula.workflows").warning(
-        "%s",
-        f"`{kind}.{name}` is no field, but is stored, since it is not what the constructor gives: list it in "
-        f"`{STORED}` to keep it, or in `{TRANSIENT}` if it is a secret or has to follow the fields",
-    )
-
-
-@lru_cache(maxsize=1024)
-def report_derived(kind: str, name: str) -> None:
-    """Logs an attribute once."""
-    logging.getLogger("mobula.workflows").warning(
-        "%s",
-        f"`{kind}.{name}` is no field, and gets another value, since the constructor derives it from fields "
-        f"that have changed: list it in `{TRANSIENT}` if that is right, or in `{STORED}` to keep its value",
-    )
+@lru_cache(maxsize=2048)
+def report(kind: str, name: str, *, is_derived: bool) -> None:
+    """Logs once that an attribute is derived anew, or that it is stored."""
+    if is_derived:
+        what = "and gets another value, since the constructor derives it from fields that have changed"
+        remedy = f"`{TRANSIENT}` if that is right, or in `{STORED}` to keep its value"
+    else:
+        what = "but is stored, since it is not what the constructor gives"
+        remedy = f"`{STORED}` to keep it, or in `{TRANSIENT}` if it is a secret or has to follow the fields"
+    log = logging.getLogger("mobula.workflows")
+    log.warning("`%s.%s` is no field, %s: list it in %s", kind, name, what, remedy)
 
 
 def _digest_of(record: Any, name: str) -> int | None:
