@@ -11,7 +11,7 @@ import json
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from math import inf
 from typing import Any
@@ -19,13 +19,16 @@ from typing import Any
 from .._errors import MobulaError
 from .._platform import host_id
 from .._runtime import sources, trial
+from .._runtime.annotations import signature_of
 from .._runtime.driver import current, init
 from .._runtime.environment import Setup, python_version
 from .._runtime.notes import note
 from .._runtime.options import COUNT_MAX
 from .._serving.files import load
 from .actors import ActorClass
+from .arguments import Arguments
 from .handles import ActorHandle, Description
+from .resident import required
 from .specs import ActorCode, ActorSpec
 from .supervisors import NO_SUCH_ACTOR, Rules, lookup, start
 
@@ -73,6 +76,11 @@ def try_out() -> None:
 def construct(source: str, name: str) -> Any:
     """Creates the instance for one run."""
     spec = _load(source, name)
+    # Some built-in classes have no signature.
+    with suppress(TypeError, ValueError):
+        bound = signature_of(spec._code.target).bind(*spec._args, **spec._kwargs)
+        bound.apply_defaults()
+        required("actor").arguments = Arguments(bound.arguments)
     return spec._code.target(*spec._args, **spec._kwargs)
 
 

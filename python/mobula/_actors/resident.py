@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections import Counter
 from collections.abc import Awaitable, Mapping, Sequence
 from functools import partial
 from time import monotonic, thread_time
@@ -12,12 +13,14 @@ from typing import TYPE_CHECKING, Any, Callable, NamedTuple, NoReturn
 from .._runtime.clock import Clock
 from .._runtime.errors import ActorExit, MobulaError
 from .._runtime.frames import Buffer, Request, frame
+from .._runtime.notes import warn
 from .._runtime.session import Handle, Session
 from . import state
 from .handles import ActorHandle, Description
 from .lending import Lender
 
 if TYPE_CHECKING:
+    from .arguments import Arguments
     from .timers import Timer
     from .topics import Subscription
 
@@ -66,9 +69,13 @@ class Resident:
         self.instance: Any = None
         #: The attributes that its constructor has set.
         self.constructed: list[str] = []
+        #: The arguments of a declared actor.
+        self.arguments: Arguments | None = None
         self.is_restarted = False
         #: The timers that its constructor has set.
         self.first_timers: list[Timer] = []
+        #: The pending timers that it has set since, with the names of their functions.
+        self.later_timers: dict[Timer, str] = {}
         #: Its subscriptions by the names of their topics.
         self.subscriptions: dict[str, Subscription] = {}
         self.unsaved_calls = 0
@@ -85,7 +92,10 @@ class Resident:
             if self.keeps_state:
                 self.constructed = state.names(instance)
             if saved:
+                constructed = state.attributes(instance)
                 state.restore(instance, saved, self.given)
+                if self.arguments:
+                    self.arguments.report_overridden(instance, constructed, saved)
         except Exception:
             # The creator gets only the exception of the first run.
             if self.is_restarted:
@@ -129,7 +139,8 @@ class Resident:
     def save(self, number: int = 0) -> None:
         """Sends the state. The answer of the call with this number waits until it is stored."""
         began = thread_time()
-        parts = state.save(self.instance, self.constructed, self.given) if self.keeps_state else []
+        checksums = self.arguments.checksums if self.arguments else None
+        parts = state.save(self.instance, self.constructed, self.given, checksums) if self.keeps_state else []
         self.session.writer.send(frame(Request.STATE, number, parts))
         self.unsaved_calls = 0
         # By the clock, one stall of the process would put off saving for many times its length.
@@ -138,6 +149,14 @@ class Resident:
     def save_if_changed(self) -> None:
         if self.unsaved_calls:
             self.save()
+
+    def report_dropped_timers(self) -> None:
+        """Warns of the timers that a move ends, and that the constructor of the next run does not set."""
+        timers = self.later_timers.copy().items()
+        for name, count in Counter(name for timer, name in timers if not timer._is_cancelled).items():
+            dropped = f"the timer for `{name}`" if count == 1 else f"{count} timers for `{name}`"
+            remedy = "the next run needs a `__setstate__` that sets its timers again"
+            warn(f"a move of {type(self.instance).__name__} drops {dropped}: {remedy}")
 
     async def _finish(self, number: int, function: Any, running: Awaitable[Any]) -> Any:
         try:

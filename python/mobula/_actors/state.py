@@ -2,12 +2,16 @@
 
 A saved state is a pickled value, followed by the numbers of the references in it and their count. Only
 references that the constructor has received can be saved, since every run receives these again.
+
+For a declared actor, the checksums of its arguments stand before those numbers: JSON, its size, and `MARK`.
+Earlier releases read past them.
 """
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterable, Sequence
+import json
+from collections.abc import Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from functools import lru_cache
 from struct import pack, unpack_from
@@ -20,6 +24,8 @@ from .._runtime.session import Handle
 from . import script_classes
 
 Method = TypeVar("Method", bound=Callable[..., Any])
+
+MARK = b"\0mobula arguments"
 
 _restoring: ContextVar[Any] = ContextVar("restoring")
 
@@ -58,15 +64,30 @@ def is_stored(method: object) -> bool:
 
 def names(instance: Any) -> list[str]:
     """Returns the names of its attributes."""
-    return list(_attributes(instance))
+    return list(attributes(instance))
+
+
+def has_getstate(cls: type) -> bool:
+    return getattr(cls, "__getstate__", None) is not getattr(object, "__getstate__", None)
+
+
+def attributes(instance: Any) -> dict[str, Any]:
+    cls: Any = type(instance)
+    slots = {name: getattr(instance, name) for name in _slots(cls) if hasattr(instance, name)}
+    return {**getattr(instance, "__dict__", {}), **slots}
 
 
 def shown(instance: Any) -> Any:
     """Returns the result of `__getstate__`, or else the attributes."""
-    return instance.__getstate__() if _has_getstate(type(instance)) else _attributes(instance)
+    return instance.__getstate__() if has_getstate(type(instance)) else attributes(instance)
 
 
-def save(instance: Any, constructed: Iterable[str], given: Sequence[Handle] = ()) -> list[Buffer]:
+def save(
+    instance: Any,
+    constructed: Iterable[str],
+    given: Sequence[Handle] = (),
+    checksums: Mapping[str, int] | None = None,
+) -> list[Buffer]:
     """Pickles the result of `__getstate__`, or else the attributes.
 
     The constructor has set the attributes `constructed`, and has received the references `given`.
@@ -76,12 +97,12 @@ def save(instance: Any, constructed: Iterable[str], given: Sequence[Handle] = ()
         raise SerializationError(
             f"the items of {cls.__name__} are no attributes: define `__getstate__` and `__setstate__`"
         )
-    if _has_getstate(cls):
+    if has_getstate(cls):
         value = instance.__getstate__()
     elif hasattr(cls, "__setstate__"):
-        value = _attributes(instance)
+        value = attributes(instance)
     else:
-        value = {**dict.fromkeys(constructed, _Deleted), **_attributes(instance)}
+        value = {**dict.fromkeys(constructed, _Deleted), **attributes(instance)}
 
     def reduce(part: Any) -> Any:
         return (_instance, ()) if part is instance else script_classes.reduce(part)
@@ -97,6 +118,9 @@ def save(instance: Any, constructed: Iterable[str], given: Sequence[Handle] = ()
             "would not survive a restart. Pass that to the constructor, detach the other actor, or leave it "
             "out with `__getstate__`"
         )
+    if checksums:
+        text = json.dumps(checksums).encode()
+        parts = [*parts, text + pack("<I", len(text)) + MARK]
     return [*parts, pack(f"<{len(handles) + 1}I", *map(given.index, handles), len(handles))]
 
 
@@ -121,6 +145,16 @@ def restore(instance: Any, saved: Buffer, given: Sequence[Handle] = ()) -> None:
         raise TypeError(f"`__getstate__` of {type(instance).__name__} returns no dict: add `__setstate__`")
 
 
+def checksums_in(saved: Buffer) -> dict[str, int]:
+    """Returns the `checksums` that were passed to `save`."""
+    (count,) = unpack_from("<I", saved, len(saved) - 4)
+    rest = memoryview(saved)[: -4 * (count + 1)]
+    if rest[-len(MARK) :] != MARK:
+        return {}
+    end = len(rest) - len(MARK) - 4
+    return dict(json.loads(bytes(rest[end - unpack_from("<I", rest, end)[0] : end])))
+
+
 class _Deleted:
     """Marks an attribute that the actor has deleted, unlike one that a later version of its class adds."""
 
@@ -128,16 +162,6 @@ class _Deleted:
 def _instance() -> Any:
     """Takes the place of the actor itself, where its state refers to it."""
     return _restoring.get()
-
-
-def _has_getstate(cls: type) -> bool:
-    return getattr(cls, "__getstate__", None) is not getattr(object, "__getstate__", None)
-
-
-def _attributes(instance: Any) -> dict[str, Any]:
-    cls: Any = type(instance)
-    slots = {name: getattr(instance, name) for name in _slots(cls) if hasattr(instance, name)}
-    return {**getattr(instance, "__dict__", {}), **slots}
 
 
 @lru_cache(256)

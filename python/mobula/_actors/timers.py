@@ -31,6 +31,7 @@ def after(seconds: float, function: Callable[..., Any], /, *args: Any) -> Timer:
     """Inside an actor, calls `function(*args)` once after this time: `mobula.after(5, self.expire, order)`.
 
     An exception is printed at the driver, and does not end the actor. Raises `RuntimeError` outside an actor.
+    A restart or a move ends the timer. A move warns of that, unless the constructor or `__setstate__` set it.
     """
     return _Ticker(required("after"), seconds, partial(function, *args), repeats=False).timer
 
@@ -51,6 +52,8 @@ class _Ticker:
         self.timer, self.due = Timer(), monotonic()
         if resident.instance is None:
             resident.first_timers.append(self.timer)
+        else:
+            resident.later_timers[self.timer] = self.name
         self._schedule()
 
     def _schedule(self) -> None:
@@ -60,6 +63,8 @@ class _Ticker:
         )
 
     def _tick(self) -> Any:
+        if self.timer._is_cancelled or not self.repeats:
+            self.resident.later_timers.pop(self.timer, None)
         if self.timer._is_cancelled:
             return None
         result = None

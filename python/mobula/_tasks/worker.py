@@ -191,6 +191,8 @@ class Worker(Session):
         if resident is not None and resident.keeps_state and resident.instance is not None:
             self._run_own(next(self.backlog.own_numbers), "the last checkpoint", resident.save)
             self._await_futures()
+        if resident is not None:
+            resident.report_dropped_timers()
         self.writer.send(frame(Request.LEFT, 0))
 
     def _await_futures(self) -> None:

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import socket
 import sys
 from unittest import mock
@@ -62,6 +63,32 @@ class Stock:
         return f"{{self.count}} {{self._unit}}"
 
 stock = Stock.spec("of version {version}")
+"""
+
+QUOTA = """
+import mobula
+
+@mobula.actor(checkpoint=True)
+class Quota:
+    def __init__(self, limit, burst, users, fresh={limit}, used=0):
+        self.limit, self.burst_bytes, self.users, self.used = limit, burst * 1024, users, used
+        self.fresh_{limit} = fresh
+        mobula.every(3600, self.reset)
+
+    def take(self):
+        self.used += 1
+        return f"{{self.used}} of {{self.limit}}"
+
+    def reset(self):
+        self.used = 0
+
+    def plan(self):
+        mobula.after(0, self.take)
+        mobula.after(3600, self.take).cancel()
+        mobula.after(3600, self.reset)
+        mobula.every(3600, self.reset)
+
+quota = Quota.spec({limit}, burst={limit}00, users={{"anna", "ben", "cleo", "dan"}})
 """
 
 
@@ -171,12 +198,36 @@ class Declared(WithPods):
         self.assertEqual(add(second, 1), "1 of version 1")
         first.drain()
         self.assertEqual(add(second, 2), "2 of version 2")
+        self.assertNotIn("has changed", second.log)
 
         third = start(2, "cpus=0.5")
         eventually(lambda: "another value of `cpus`" in third.log)
         self.assertIsNone(succeeds(lambda: third.get("/readyz") or True))
         self.run_in(second, sys.executable, "-c", "import mobula; mobula.kill(mobula.lookup('stock'))")
         self.assertEqual(add(third.ready(), 2), "1 of version 2")
+
+    def test_a_move_warns_of_the_timers_that_it_drops_and_of_changed_arguments_that_have_no_effect(self):
+        def start(limit):
+            return self.start_pod({"quota.py": QUOTA.format(limit=limit)}, "--actor=quota.py:quota").ready()
+
+        def call(pod, method):
+            source = f"import mobula; print(mobula.get(mobula.lookup('quota').{method}.remote()))"
+            return self.run_in(pod, sys.executable, "-c", source).strip()
+
+        def warnings(pod):
+            return re.findall(r"WARN .* warning: (a move .*? for `\w+`|the argument `\w+`)", pod.log)
+
+        first, second = start(1000), start(5)
+        call(first, "plan")
+        self.assertEqual(call(first, "take"), "2 of 1000")
+        first.drain()
+        self.assertEqual(call(second, "take"), "3 of 1000")
+        third = start(5)
+        second.drain()
+        self.assertEqual(call(third, "take"), "4 of 1000")
+        self.assertEqual(warnings(first), ["a move of Quota drops 2 timers for `reset`"])
+        self.assertEqual(warnings(second), ["the argument `limit`", "the argument `burst`"])
+        self.assertEqual(warnings(third), [])
 
     def test_a_port_is_not_shared_with_another_cluster(self):
         self.start_version(1, "--no-trial").ready()

@@ -31,6 +31,9 @@ use crate::python::outbox::Loaded;
 use crate::python::worker::Worker;
 use crate::value::{Data, Token, Value};
 
+/// What stands between the name of a process and one of Mobula's own warnings in it.
+const WARNING_MARK: &str = "] mobula: warning: ";
+
 /// Where each run gets its environment and the call of its constructor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Origin {
@@ -256,7 +259,12 @@ impl Actor for DetachedJob {
             JobMsg::Output(text, shown) => {
                 // The first byte is the descriptor.
                 let line = String::from_utf8_lossy(text.get(1..).unwrap_or_default());
-                tracing::info!(target: "mobula::python", actor = %self.actor, owner = self.name, "{}", line.trim_end());
+                let (actor, owner, line) = (self.actor, &self.name, line.trim_end());
+                if line.contains(WARNING_MARK) {
+                    tracing::warn!(target: "mobula::python", %actor, owner, "{line}");
+                } else {
+                    tracing::info!(target: "mobula::python", %actor, owner, "{line}");
+                }
                 shown.send(());
             }
             JobMsg::Ask(_, reply) => {
