@@ -237,6 +237,12 @@ pub trait Kind: Actor<Args: Wire, Msg: Protocol> {
     #[doc(hidden)]
     const NAMED_ARGUMENTS: Option<NamedArguments<Self::Args>> = None;
 
+    /// Whether a run that has a checkpoint ignores its arguments.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    const IS_RESTORED_WHOLE: bool = false;
+
     /// Whether its state derives `Serialize` without `Deserialize`, and so is not saved.
     ///
     /// Internals: no promise of stability.

@@ -108,6 +108,10 @@ impl Fault {
     pub fn exit(self) -> Exit {
         if self.lost_device { Exit::DeviceLost(self.text) } else { Exit::Failed(self) }
     }
+
+    pub(crate) fn has_lost_device(&self) -> bool {
+        self.lost_device
+    }
 }
 
 impl fmt::Debug for Fault {

@@ -120,7 +120,7 @@ pub fn assert_send<F: Future + Send>(future: F) -> F {
     future
 }
 
-/// What a method returns if nobody waits for its value. An error ends the run.
+/// What a method returns if nobody waits for its value.
 #[diagnostic::on_unimplemented(
     message = "nobody would get this `{Self}`",
     label = "return nothing or a `Result<(), Fault>`"
@@ -142,6 +142,30 @@ impl<E: Into<Fault>> Finished for Result<(), E> {
         self.map_err(Into::into)
     }
 }
+
+/// Decides whether the error of a `#[one_way]` method or a `#[subscriber]` that returns a `T` ends the run.
+#[derive(Debug)]
+pub struct Unanswered<T>(PhantomData<T>);
+
+impl Unanswered<Result<(), Fault>> {
+    #[inline(always)]
+    pub fn judge<A: Actor>(fault: Fault, _: &str, _: &Context<A>) -> Result<(), Fault> {
+        Err(fault)
+    }
+}
+
+pub trait JudgeOwnError {
+    /// Only a crash repeats a reminder, and only a new process replaces a lost device.
+    fn judge<A: Actor>(error: Fault, method: &str, ctx: &Context<A>) -> Result<(), Fault> {
+        if ctx.checkpoint.follows_reminder || error.has_lost_device() {
+            return Err(error);
+        }
+        report_unheard(method, &error);
+        Ok(())
+    }
+}
+
+impl<T> JudgeOwnError for Unanswered<T> {}
 
 /// The answer of a method. `check` returns its fault, and logs any other error that no caller gets.
 #[derive(Debug)]

@@ -1,41 +1,9 @@
 //! Nodes find each other, and one that cannot join says so.
 
-use std::fmt::Debug;
-
-use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tracing::field::Field;
-use tracing::level_filters::LevelFilter;
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Metadata, Subscriber};
+use tokio::sync::mpsc::unbounded_channel;
 
 use crate::support::{PATIENCE, all_see, member, members};
-
-/// Passes on the fields of each warning as one line.
-struct Warnings(UnboundedSender<String>);
-
-impl Subscriber for Warnings {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() == Level::WARN
-    }
-
-    fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(LevelFilter::WARN)
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        let mut fields = Vec::new();
-        event.record(&mut |_: &Field, value: &dyn Debug| fields.push(format!("{value:?}")));
-        let _ = self.0.send(fields.join(" "));
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-    fn enter(&self, _: &Id) {}
-    fn exit(&self, _: &Id) {}
-}
+use crate::warnings::Warnings;
 
 #[tokio::test]
 async fn a_node_that_is_not_admitted_warns_and_one_that_lists_only_itself_does_not() {

@@ -65,3 +65,4 @@ mod topics;
 mod trees;
 mod versions;
 mod waiting;
+mod warnings;

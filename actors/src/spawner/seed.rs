@@ -142,6 +142,9 @@ pub struct Hosted {
     pub kind: &'static str,
     /// The protocol of its actors.
     pub protocol: &'static str,
+    /// Whether a run that has a checkpoint ignores its arguments. Internal: no promise of stability.
+    #[doc(hidden)]
+    pub is_restored_whole: bool,
     decode: Arc<Decode>,
     analyse: fn(&Engine) -> Analyses,
 }
@@ -192,7 +195,8 @@ impl Hosted {
             named_arguments: A::NAMED_ARGUMENTS.map(|named| (named.analyse)(engine)),
             state: Analysis::of_state::<A>(engine),
         };
-        Self { kind: name, protocol, decode: Arc::new(decode), analyse }
+        let is_restored_whole = A::IS_RESTORED_WHOLE;
+        Self { kind: name, protocol, is_restored_whole, decode: Arc::new(decode), analyse }
     }
 
     /// Internal: no promise of stability.

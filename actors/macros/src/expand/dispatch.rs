@@ -76,7 +76,11 @@ fn arm(actor: &Actor, method: &Method) -> TokenStream {
         Answer::None | Answer::Reply(_) | Answer::Sender(_) => {
             let checkpoint = method.stored.map(|_| quote!(#ctx.checkpoint_now();));
             let finished = function.finished(&call);
-            quote!(#checkpoint #finished)
+            let output = &function.output;
+            let judge = (!method.has_caller() && !method.is_internal).then(|| quote! {
+                .or_else(|#value| ::mobula::actors::expansion::Unanswered::<#output>::judge(#value, #name, #ctx))
+            });
+            quote!(#checkpoint #finished #judge)
         }
         // After a fault the state may be half changed, so it is not stored.
         Answer::Value(_) if method.stored.is_some() => quote! {

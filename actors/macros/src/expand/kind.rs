@@ -10,12 +10,14 @@ pub(super) fn expand(actor: &Actor) -> Option<TokenStream> {
     let (ty, name) = (&actor.ty, actor.options.kind.as_ref()?);
     let with_names = actor.new.as_ref().filter(|new| new.arguments().count() > 1);
     let (arguments, names) = with_names.map(named_arguments).unzip();
-    let state = matches!(actor.options.state, State::Whole).then(|| check_state(name.span()));
+    let is_whole = matches!(actor.options.state, State::Whole);
+    let state = is_whole.then(|| check_state(name.span()));
     Some(quote_spanned! {name.span()=>
         #arguments
 
         impl ::mobula::actors::Kind for #ty {
             const NAME: &'static str = #name;
+            const IS_RESTORED_WHOLE: bool = #is_whole;
             #names
             #state
         }

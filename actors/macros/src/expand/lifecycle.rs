@@ -15,7 +15,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     quote! {
         #[allow(unused_imports, unused_mut, unused_variables, unreachable_code, clippy::all)]
         const _: () = {
-            use ::mobula::actors::expansion::{CheckResult as _, CheckValue as _, Unsaved as _};
+            use ::mobula::actors::expansion::{CheckResult as _, CheckValue as _, JudgeOwnError as _, Unsaved as _};
 
             impl ::mobula::actors::Actor for #ty {
                 type Msg = #message;

@@ -179,6 +179,25 @@ impl StoredChild {
         Ok(ChildParts { id, seed: Arc::new(seed), settings })
     }
 
+    /// Warns if this child, which has a checkpoint, ignores that its arguments are not those of `before`.
+    pub(super) fn report_ignored_args(&self, trees: &Trees, tree: &str, before: Option<&Self>) {
+        let hosted = trees.hosting.kinds.get(self.kind.as_str());
+        let Some(hosted) = hosted.filter(|hosted| hosted.is_restored_whole) else { return };
+        // In the present form of their type, a renamed field or a new one with its default is no change.
+        let carrier: Arc<dyn Carrier> = trees.routing.clone();
+        let read = |child: &Self| {
+            let seed = hosted.seed(&carrier, child.by, &child.args).ok()?;
+            Some(stored::digests(&seed.encode(&carrier)?.ok()?.head).1)
+        };
+        if before.and_then(read) != read(self) {
+            tracing::warn!(
+                target: "mobula::node", tree, child = self.id,
+                "the new arguments of a child have no effect, because it is restored entirely from its checkpoint: \
+                 name the field to save with `#[mobula::actor(state = field)]`, or change the value with a method"
+            );
+        }
+    }
+
     /// Checks that this node reads the arguments as they were written. `own` has those that it would write.
     fn is_readable_like(&self, trees: &Trees, own: &Self) -> Result<(), String> {
         let Some(hosted) = trees.hosting.kinds.get(self.kind.as_str()) else { return Ok(()) };

@@ -241,6 +241,11 @@ impl Trees {
                     }
                     Err(_) => return Err("it has not restarted in time".into()),
                 }
+                if matches!(change, Change::Args(_))
+                    && self.councils.fact(id, &state_of(&child.id)).is_some()
+                {
+                    child.report_ignored_args(self, &id.name, current.child(&child.id));
+                }
                 Arc::make_mut(&mut root.spec.lock()).put(child.clone(), before.as_deref());
                 if matches!(change, Change::Add(_) | Change::Kind(_)) {
                     // The next root would not adopt a child that it does not know.
