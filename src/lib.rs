@@ -179,9 +179,9 @@ pub mod cluster {
         Allowlist, Caps, Certificate, ClusterKey, Identity, Membership, Revocations, Rights, Verb,
     };
     pub use mobula_node::{
-        ActorGroup, ActorGroupSpec, ClaimError, Drained, Gang, GangMsg, Member, MemberChange,
-        MemberChanges, NodeBuilder, NodeError, Observer, OnFenced, Reservation, ReservationSpec,
-        ReservationStatus, Singleton, Standing,
+        ActorGroup, ActorGroupSpec, ClaimError, Drained, Gang, GangMsg, Majority, Member,
+        MemberChange, MemberChanges, NodeBuilder, NodeError, Observer, OnFenced, Reservation,
+        ReservationSpec, ReservationStatus, RetireError, Singleton, Standing,
     };
     #[doc(hidden)]
     pub use mobula_node::{Service, ServiceStatus};

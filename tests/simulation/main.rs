@@ -2,6 +2,7 @@
 
 mod directories;
 mod guarantees;
+mod majority;
 mod network;
 mod planned_changes;
 mod roles;

@@ -95,6 +95,7 @@ pub(crate) fn all() -> Vec<(&'static str, String)> {
         ("node::SUCCESSION_TIMEOUT", time(node::SUCCESSION_TIMEOUT)),
         ("node::FIRST_SEED_DELAY", time(node::FIRST_SEED_DELAY)),
         ("node::JOIN_TIMEOUT_DEFAULT", time(node::JOIN_TIMEOUT_DEFAULT)),
+        ("node::RETIRE_AFTER_DEFAULT", time(node::RETIRE_AFTER_DEFAULT)),
         ("node::SUPERVISED_PERIOD", time(node::SUPERVISED_PERIOD)),
         ("node::SUPERVISED_RESTARTS", count(node::SUPERVISED_RESTARTS as usize)),
         ("node::STORED_CHILDREN_MAX", count(node::STORED_CHILDREN_MAX)),

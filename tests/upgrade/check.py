@@ -58,6 +58,8 @@ def main() -> None:
     for first, other in itertools.permutations([PREVIOUS, CHECKOUT]):
         with ExitStack() as stack:
             check(probes, first, other, stack)
+    with ExitStack() as stack:
+        check_retirement(probes, stack)
     if releases:
         with ExitStack() as stack:
             check_refusal(probes, stack)
@@ -95,6 +97,29 @@ def check(probes: dict[str, Path], first: str, other: str, stack: ExitStack) -> 
             node.expect("members", 2, PATIENCE_S)
         children = "restarted with their states" if kills else "started"
         print(f"ok: {first} home, {other} peer, {version} worker: joins, spawns, calls; children {children}")
+
+
+def check_retirement(probes: dict[str, Path], stack: ExitStack) -> None:
+    """Four of eight nodes die one after the other, and are retired only when the old node is gone too."""
+    cluster_key = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "cluster.key"
+    nodes: list[Node] = []
+    for number, version in enumerate([CHECKOUT, CHECKOUT, CHECKOUT, PREVIOUS, *[CHECKOUT] * 4]):
+        seeds = [node.ask("address") for node in nodes[:1]]
+        probe = [str(probes[version]), str(cluster_key), f"node-{number}", *seeds]
+        nodes.append(Node(["env", "MOBULA_RETIRE_AFTER=0", *probe]))
+        stack.callback(nodes[-1].kill)
+        nodes[0].expect("members", len(nodes), PATIENCE_S)
+        if len(nodes) > 4:
+            nodes.pop().kill()
+            nodes[0].expect("members", 4, PATIENCE_S)
+    # No event shows that nothing happens. A node looks for dead members once a second.
+    time.sleep(3)
+    nodes[0].expect("found early", "false")
+    for node in nodes:
+        node.expect("faults", 0)
+    nodes.pop().kill()
+    nodes[0].expect("found late", "true", PATIENCE_S)
+    print(f"ok: nothing is retired while a node of {PREVIOUS} is present")
 
 
 def check_refusal(probes: dict[str, Path], stack: ExitStack) -> None:

@@ -79,6 +79,7 @@ async fn start() -> Result<Node, Box<dyn Error>> {
     let peer = Identity::load(&key)?.peer_key();
     let certificate = ClusterKey::load(cluster)?.admit(peer, 60 * PATIENCE);
     let node = Node::builder().identity(key).members(certificate).label(name).host::<Counter>();
+    let node = node.config(mobula::node::NodeConfig::from_env()?);
     // Objects then cross the wire instead of being read in place.
     let node = node.store(StoreConfig::default().private());
     Ok(node.listen("127.0.0.1:0").join(seeds).start().await?)
@@ -107,6 +108,11 @@ async fn obey(node: &Node, trees: &mut Vec<Tree>, line: &str) -> Result<String, 
             let spec = children.fold(empty, |spec, id| spec.child(id, on(name, 0)));
             trees.push(node.supervise(spec).await?);
             "ok".into()
+        }
+        // This needs a majority, so it shows whether the dead are retired (RD-3).
+        ["found", name] => {
+            let founded = node.supervised(Counter::spec(String::new())).on_cluster(name).await;
+            founded.is_ok().to_string()
         }
         ["add", id, more] => {
             let child = trees.last().and_then(|tree| tree.child(id)).ok_or("no such child")?;

@@ -24,6 +24,7 @@ use crate::members::joining::JOIN_TIMEOUT_DEFAULT;
 use crate::members::member::VISITOR_LABEL;
 use crate::members::membership::Membership;
 use crate::members::peers::origin_of;
+use crate::members::retirement::RETIRE_AFTER_DEFAULT;
 use crate::members::seeds::{Seeds, with_ip};
 use crate::objects::shared_memory::SharedMemory;
 use crate::programs::Programs;
@@ -49,6 +50,7 @@ pub struct NodeBuilder {
     gateway: Option<std::net::SocketAddr>,
     seeds: Vec<String>,
     join_timeout: Option<Duration>,
+    retire_after: Option<Duration>,
     identity: Option<Identity>,
     identity_file: Option<PathBuf>,
     members: Option<mobula_net::Membership>,
@@ -111,6 +113,14 @@ impl NodeBuilder {
     /// (default 60 s). With `Duration::MAX`, it never does.
     pub fn join_timeout(mut self, timeout: Duration) -> Self {
         self.join_timeout = Some(timeout);
+        self
+    }
+
+    /// Sets how long a dead member counts against the [majority](Node::majority) before this node asks the others to
+    /// retire it (default 20 s). A node that stops asks at once. With `Duration::MAX`, it never does. Give all
+    /// nodes the same time.
+    pub fn retire_after(mut self, time: Duration) -> Self {
+        self.retire_after = Some(time);
         self
     }
 
@@ -352,13 +362,14 @@ impl NodeBuilder {
         let store = store.map_err(NodeError::Spill)?;
         store.serve(engine);
         total.devices.extend(&self.devices);
+        let retire_after = self.retire_after.unwrap_or(RETIRE_AFTER_DEFAULT);
         Ok(Foundation {
             id,
             engine: engine.clone(),
             system: system.clone(),
             offer: Offer { total, kinds, labels },
             list,
-            membership: Membership::new(id, seeds, self.gossip.clone(), &self.labels),
+            membership: Membership::new(id, seeds, self.gossip.clone(), &self.labels, retire_after),
             store,
             shared_memory: SharedMemory::new(!self.store.is_private()),
             extensions: Arc::new(self.extensions.clone()),

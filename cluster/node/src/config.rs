@@ -33,6 +33,8 @@ pub struct NodeConfig {
     pub join: Vec<String>,
     /// See [`NodeBuilder::join_timeout`].
     pub join_timeout: Option<Duration>,
+    /// See [`NodeBuilder::retire_after`].
+    pub retire_after: Option<Duration>,
     /// See [`NodeBuilder::relay`].
     pub relay: bool,
     /// See [`NodeBuilder::relayed`].
@@ -83,16 +85,17 @@ impl NodeConfig {
     /// Reads the variables that `docs/reference/clusters.md` lists. Those that are empty count as not set.
     ///
     /// # Errors
-    /// Returns [`NodeError::Variable`] if `MOBULA_NODES_ON_HOST` or `MOBULA_JOIN_TIMEOUT` is not a whole number,
-    /// and the errors of [`switch`](Self::switch).
+    /// Returns [`NodeError::Variable`] if `MOBULA_NODES_ON_HOST`, `MOBULA_JOIN_TIMEOUT` or `MOBULA_RETIRE_AFTER` is
+    /// not a whole number, and the errors of [`switch`](Self::switch).
     pub fn from_env() -> Result<Self, NodeError> {
+        let seconds = |count: u32| Duration::from_secs(count.into());
         Ok(Self {
             name: Self::variable("MOBULA_NAME"),
             listen: Self::variable("MOBULA_LISTEN"),
             announce: Self::variable("MOBULA_ANNOUNCE"),
             join: list("MOBULA_JOIN"),
-            join_timeout: Self::count("MOBULA_JOIN_TIMEOUT")?
-                .map(|seconds| Duration::from_secs(seconds.into())),
+            join_timeout: Self::count("MOBULA_JOIN_TIMEOUT")?.map(seconds),
+            retire_after: Self::count("MOBULA_RETIRE_AFTER")?.map(seconds),
             relay: Self::switch("MOBULA_RELAY")?,
             relayed: Self::switch("MOBULA_RELAYED")?,
             mdns: Self::switch("MOBULA_MDNS")?,
@@ -114,6 +117,7 @@ impl NodeConfig {
             announce: self.announce.or(other.announce),
             join: [self.join, other.join].concat(),
             join_timeout: self.join_timeout.or(other.join_timeout),
+            retire_after: self.retire_after.or(other.retire_after),
             relay: self.relay || other.relay,
             relayed: self.relayed || other.relayed,
             mdns: self.mdns || other.mdns,
@@ -164,6 +168,7 @@ impl NodeBuilder {
         self = config.listen.into_iter().fold(self, Self::listen);
         self = config.announce.into_iter().fold(self, Self::announce);
         self = config.join_timeout.into_iter().fold(self, Self::join_timeout);
+        self = config.retire_after.into_iter().fold(self, Self::retire_after);
         self = if config.relay { self.relay() } else { self };
         self = if config.relayed { self.relayed() } else { self };
         self = if config.mdns { self.mdns() } else { self };

@@ -126,6 +126,8 @@ pub use members::changes::{MemberChange, MemberChanges};
 #[cfg(feature = "net")]
 pub use members::member::{Member, Standing};
 #[cfg(feature = "net")]
+pub use members::{quorum::Majority, retirement::RetireError};
+#[cfg(feature = "net")]
 pub use names::singleton::{ClaimError, Singleton};
 pub use names::{NameEnd, Registration};
 #[cfg(feature = "net")]

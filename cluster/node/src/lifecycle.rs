@@ -54,6 +54,8 @@ pub struct NotReady(WeakNode);
 #[derive(Default)]
 pub(crate) struct Lifecycle {
     entrances: Mutex<Vec<Arc<dyn Entrance>>>,
+    /// What extensions require for readiness.
+    pub(crate) conditions: Mutex<Vec<fn(&Node) -> bool>>,
     /// The number of [`NotReady`] values.
     holds: watch::Sender<usize>,
     is_stopping: AtomicBool,
@@ -134,12 +136,14 @@ impl Node {
         entrances.push(entrance);
     }
 
-    /// Whether the node should get requests: it is not shutting down, draining or declared dead, and
-    /// its entrances are ready. Before it has an entrance, [`not_ready`](Self::not_ready) decides.
+    /// Whether the node should get requests: it is not shutting down, draining or declared dead, its
+    /// keys with `OnPartition::Wait` have a majority, and its entrances are ready. Before it has an entrance,
+    /// [`not_ready`](Self::not_ready) decides.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let lifecycle = &self.0.lifecycle;
-        if self.is_leaving() || self.is_fenced() {
+        let conditions = lifecycle.conditions.lock().clone();
+        if self.is_leaving() || self.is_fenced() || !conditions.iter().all(|holds| holds(self)) {
             return false;
         }
         let mut entrances = lifecycle.entrances.lock().clone();

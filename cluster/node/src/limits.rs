@@ -11,6 +11,7 @@ pub use crate::hosting::preemption::PREEMPTION_TIMEOUT;
 pub use crate::lifecycle::DRAIN_TIMEOUT_DEFAULT;
 pub use crate::members::dials::REDIAL_INTERVAL;
 pub use crate::members::joining::{FIRST_SEED_DELAY, JOIN_TIMEOUT_DEFAULT};
+pub use crate::members::retirement::RETIRE_AFTER_DEFAULT;
 pub use crate::monitors::outgoing::WATCHES_MAX;
 pub use crate::names::directory::{NAME_COPIES, NAMES_MAX};
 pub use crate::names::singleton::SINGLETON_INTERVAL;

@@ -42,6 +42,7 @@ pub(crate) fn assemble(
         handle.spawn_boxed(cluster.peers.clone().find_seeds()),
         handle.spawn_boxed(cluster.peers.clone().find_on_lan()),
         handle.spawn_boxed(cluster.peers.clone().join_cluster(join_timeout)),
+        handle.spawn_boxed(cluster.peers.clone().keep_retiring()),
         handle.spawn_boxed(cluster.hosting.clone().keep_books()),
         handle.spawn_boxed(cluster.names.clone().keep_names()),
         handle.spawn_boxed(cluster.groups.clone().keep_groups()),
@@ -117,6 +118,7 @@ impl Clustered {
 
     pub(crate) async fn leave(&self) {
         self.cluster.routing.flush_outbox().await;
+        self.cluster.peers.retire_before_leaving().await;
         self.cluster.peers.gossip(Input::Leave);
         if let Some(net) = self.cluster.peers.set_net(None) {
             // `stop` needs a runtime with timers.

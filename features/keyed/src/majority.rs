@@ -1,62 +1,143 @@
 //! Keeps the hosts in the minority of a partition from serving, if their kind has `OnPartition::Wait`.
 //!
-//! Invariant **KJ-1**: after it has lost sight of a host, such a node claims no shard and acknowledges no checkpoint,
-//! until most of the known nodes have answered it. That side is the one that goes on when the partition ends.
+//! Invariants:
+//! - **KJ-1** After its start, and after it has lost sight of a host, such a node claims no shard and acknowledges no
+//!   checkpoint, until most of the counted nodes have answered it. That side goes on when the partition ends.
+//! - **KJ-2** A host that leaves a minority gives its copies to the hosts that stay, or logs an error.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use mobula_actors::Kind;
+use futures::{StreamExt, stream};
 use mobula_actors::id::NodeId;
+use mobula_actors::{Kind, OnPartition};
 use mobula_node::extension;
 use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 
 use crate::limits::VIEW_INTERVAL;
-use crate::sharding::View;
+use crate::protocol::{PAGE_BYTES, Request};
+use crate::sharding::{Shard, View};
 use crate::shards::Shards;
 
-/// What a host knows of its side. It stays empty for a kind that serves on all sides.
+/// How long calls wait for the first majority of a host that has joined, since it is still connecting to the others.
+const CONNECTING_TIME: Duration = Duration::from_secs(2);
+/// The number of copies that a leaving host sends at a time.
+const COPIES_AT_A_TIME: usize = 16;
+
+/// What a host knows of its side. By default it vouches for every view, as a kind needs that serves on all sides.
 #[derive(Default)]
 pub(crate) struct Majority(Mutex<Side>);
 
-#[derive(Default)]
-struct Side {
-    /// The hosts of the latest view that needed no proof, or has got it.
-    hosts: Vec<NodeId>,
+enum Side {
+    /// The host has not had a majority yet.
+    Unproven,
+    /// The latest view that needed no proof, or has got it, had these hosts.
+    Proven(Vec<NodeId>),
     /// The latest attempt at a proof has failed.
-    is_minority: bool,
+    Minority,
+}
+
+impl Default for Side {
+    fn default() -> Self {
+        Self::Proven(Vec::new())
+    }
 }
 
 impl Majority {
+    pub(crate) fn new(on_partition: OnPartition) -> Self {
+        match on_partition {
+            OnPartition::Wait => Self(Mutex::new(Side::Unproven)),
+            _ => Self::default(),
+        }
+    }
+
+    pub(crate) fn is_proven(&self) -> bool {
+        matches!(*self.0.lock(), Side::Proven(_))
+    }
+
     pub(crate) fn is_lost(&self) -> bool {
-        self.0.lock().is_minority
+        matches!(*self.0.lock(), Side::Minority)
     }
 
     /// Whether a node may do without the hosts that this view lacks (KJ-1).
     pub(crate) fn vouches_for(&self, view: &View) -> bool {
-        let side = self.0.lock();
-        !side.is_minority && side.hosts.iter().all(|host| view.hosts.binary_search(host).is_ok())
+        let Side::Proven(hosts) = &*self.0.lock() else { return false };
+        hosts.iter().all(|host| view.hosts.binary_search(host).is_ok())
     }
 }
 
 impl<A: Kind> Shards<A> {
-    /// Asks for a majority whenever a host has gone, until the node ends.
+    /// Asks for a majority until the host has one, and whenever another host has gone, until the node ends.
     pub(crate) async fn follow_majority(self: Arc<Self>) {
-        while let Some(node) = self.directory.node() {
-            let view = self.directory.view();
-            let proof = extension::reaches_majority(&node);
-            drop(node);
-            if self.majority.vouches_for(&view) || proof.await {
-                *self.majority.0.lock() = Side { hosts: view.hosts.clone(), is_minority: false };
-            } else {
-                if !std::mem::replace(&mut self.majority.0.lock().is_minority, true) {
-                    tracing::error!(
-                        target: "mobula::keyed", kind = A::NAME,
-                        "this node serves no key until it reaches most of the nodes: check the network, or add nodes"
-                    );
-                }
-                self.activations.evict(|_| true);
+        // The view of a host is empty until its node has joined.
+        self.directory.until(|view| !view.hosts.is_empty()).await;
+        let joined = Instant::now();
+        while self.directory.node().is_some() {
+            let has_majority = self.prove_majority().await;
+            let is_connecting = !self.majority.is_proven() && joined.elapsed() < CONNECTING_TIME;
+            if !has_majority && !is_connecting && self.directory.node().is_some() {
+                self.stop_serving();
             }
-            tokio::time::sleep(VIEW_INTERVAL).await;
+            sleep(VIEW_INTERVAL).await;
         }
+    }
+
+    /// Asks for a majority if the present view needs one. Returns whether the host may serve.
+    pub(crate) async fn prove_majority(&self) -> bool {
+        let view = self.directory.view();
+        let proof = self.directory.node().map(|node| extension::has_sure_majority(&node));
+        let Some(proof) = proof.filter(|_| !view.hosts.is_empty()) else { return false };
+        let has_majority = self.majority.vouches_for(&view) || proof.await;
+        if has_majority {
+            *self.majority.0.lock() = Side::Proven(view.hosts.clone());
+        }
+        has_majority
+    }
+
+    /// Sends each copy to the two hosts that should have it once this one has left. They cannot take the shards over
+    /// without a majority (KJ-2). Returns whether another attempt is needless.
+    pub(crate) async fn pass_copies(&self) -> bool {
+        let (view, node) = (self.directory.view(), self.directory.node());
+        let Some(node) = node.filter(|_| !view.staying.is_empty()) else { return true };
+        if view.staying.iter().any(|host| extension::is_of_previous_release(&node, *host)) {
+            tracing::error!(
+                target: "mobula::keyed", kind = A::NAME,
+                "this node leaves without a majority, and hosts of the previous release cannot take its copies, \
+                 so keys may start with empty state: restore the majority before you stop another host"
+            );
+            return true;
+        }
+        drop(node);
+        let mut copies = Vec::new();
+        for shard in (0..=Shard::MAX).filter(|shard| self.replicas.get(*shard).has_copy) {
+            let owner = view.owner(shard);
+            let heirs = [owner, owner.and_then(|owner| view.backup(shard, owner))];
+            copies.extend(heirs.into_iter().flatten().map(|heir| self.pass_copy(shard, heir)));
+        }
+        let passed = stream::iter(copies).buffer_unordered(COPIES_AT_A_TIME).collect::<Vec<_>>();
+        !view.staying.contains(&self.me) && !passed.await.contains(&None)
+    }
+
+    async fn pass_copy(&self, shard: Shard, heir: NodeId) -> Option<()> {
+        let mut next = Some(String::new());
+        while let Some(from) = next {
+            let page = self.replicas.get(shard).page(&from, &mut { PAGE_BYTES });
+            self.ask(heir, |reply| Request::Keep { shard, entries: page.entries, reply }).await?;
+            next = page.next;
+        }
+        Some(())
+    }
+
+    fn stop_serving(&self) {
+        let before = std::mem::replace(&mut *self.majority.0.lock(), Side::Minority);
+        if !matches!(before, Side::Minority) {
+            tracing::error!(
+                target: "mobula::keyed", kind = A::NAME,
+                "this node serves no key until it reaches most of the nodes: check the network and its seeds, or \
+                 run `mobula retire` for nodes that are gone for good"
+            );
+        }
+        self.activations.evict(|_| true);
     }
 }

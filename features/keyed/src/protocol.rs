@@ -52,6 +52,8 @@ pub(crate) enum Request {
     Pass { parcel: Parcel, mail: Mail, reply: Reply<bool> },
     /// Delete the checkpoint of a key that sleeps.
     Delete { key: String, reply: Reply<Deletion> },
+    /// Keep these entries for the next owner, whoever that is. Nodes of 0.5.0 lack this request.
+    Keep { shard: Shard, entries: Vec<(String, Entry)>, reply: Reply<()> },
 }
 
 /// A key whose actor, checkpoint or messages are still on a previous owner of its shard.

@@ -103,6 +103,12 @@ impl Replica {
         }
     }
 
+    /// Adds entries to the copy that this node keeps for an owner.
+    pub(crate) fn keep(&mut self, entries: Vec<(String, Entry)>) {
+        self.has_copy = true;
+        self.merge(entries);
+    }
+
     /// Returns the version of the next checkpoint of a key, if this node owns the shard.
     pub(crate) fn next_version(&self, key: &str) -> Option<Version> {
         let term = self.entries.get(key).map_or(0, |entry| entry.version.0);

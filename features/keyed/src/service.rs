@@ -148,7 +148,10 @@ impl<A: Kind> Keyed<A> {
         loop {
             tokio::time::sleep(VIEW_INTERVAL).await;
             let share = self.share();
-            if shards.majority.is_lost() || (share.hosts == 0 && !self.activations.has_messages()) {
+            if shards.majority.is_lost() && shards.pass_copies().await {
+                return;
+            }
+            if share.hosts == 0 && !self.activations.has_messages() {
                 return;
             }
             if share.hosts > 0
@@ -173,6 +176,13 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
         let node = node.upgrade().ok_or(NoNode)?;
+        let waits = self.options.on_partition == OnPartition::Wait;
+        if waits {
+            extension::ready_when(&node, |node| {
+                let shards = node.extension::<Self>().and_then(|it| it.shards.get().cloned());
+                shards.is_some_and(|shards| shards.majority.is_proven())
+            });
+        }
         // A node that does not know the other hosts yet would start all keys without their state.
         extension::joined(&node).await;
         let replicas = Arc::new(Replicas::new(self.options.expiry));
@@ -184,7 +194,7 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
             denial: std::sync::Once::new(),
             introduced: false.into(),
             hurries: false.into(),
-            majority: Majority::default(),
+            majority: Majority::new(self.options.on_partition),
             service: Node::extension_on::<Self>,
         });
         replicas.subscribers.get_or_init(|| Arc::downgrade(&shards) as _);
@@ -208,7 +218,9 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
         Handle::current().spawn_boxed(shards.clone().keep_replicated());
         Handle::current().spawn_boxed(shards.clone().follow_leavers());
         Handle::current().spawn_boxed(shards.clone().follow_agendas());
-        if self.options.on_partition == OnPartition::Wait {
+        if waits {
+            // So a healthy node is ready when its start returns.
+            shards.prove_majority().await;
             Handle::current().spawn_boxed(shards.clone().follow_majority());
         }
         Ok(())

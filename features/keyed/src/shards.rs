@@ -115,6 +115,10 @@ impl<A: Kind> Shards<A> {
                     updates.into_iter().filter_map(|update| self.store(update, from).err());
                 reply.send(refused.collect());
             }
+            Request::Keep { shard, entries, reply } => {
+                self.replicas.get(shard).keep(entries);
+                reply.send(());
+            }
             Request::Discard { shards, reply } => {
                 for (shard, term) in shards {
                     self.if_owner(shard, term, from, Replica::clear);
@@ -151,11 +155,7 @@ impl<A: Kind> Shards<A> {
 
     fn store(&self, update: Update, from: NodeId) -> Result<(), Shard> {
         let Update { shard, term, entries } = update;
-        let store = |replica: &mut Replica| {
-            replica.has_copy = true;
-            replica.merge(entries);
-        };
-        self.if_owner(shard, term, from, store).then_some(()).ok_or(shard)
+        self.if_owner(shard, term, from, |replica| replica.keep(entries)).then_some(()).ok_or(shard)
     }
 
     /// Applies a change that `node` asks for, unless the shard has a later owner.

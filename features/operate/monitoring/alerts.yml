@@ -29,6 +29,20 @@ groups:
           severity: critical
         annotations:
           summary: "The nodes disagree about their number, so the cluster may be partitioned"
+      - alert: MobulaMajorityAtRisk
+        expr: min by (job) (mobula_members_spare >= 0 and mobula_members_dead > 0)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Dead members cannot be retired by vote, and the majority can bear {{ $value }} more losses; see `mobula retire`"
+      - alert: MobulaMajorityLost
+        expr: count by (job) (mobula_members_spare < 0)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Some nodes of {{ $labels.job }} reach no majority; `mobula status` lists the dead members"
       - alert: MobulaRestartLoop
         expr: sum by (job, kind) (rate(mobula_restarts_total[5m])) > 0.1
         for: 10m

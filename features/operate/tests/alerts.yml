@@ -3,6 +3,29 @@ rule_files: [../monitoring/alerts.yml]
 tests:
   - interval: 1m
     input_series:
+      - series: 'mobula_members_spare{job="shop", instance="a"}'
+        values: 2x14 1x6 -1x4 0x15
+      - series: 'mobula_members_dead{job="shop", instance="a"}'
+        values: 0x14 1x6 3x4 0x15
+    alert_rule_test:
+      - {alertname: MobulaMajorityAtRisk, eval_time: 17m}
+      - alertname: MobulaMajorityAtRisk
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: warning}
+            exp_annotations:
+              summary: "Dead members cannot be retired by vote, and the majority can bear 1 more losses; see `mobula retire`"
+      - {alertname: MobulaMajorityLost, eval_time: 21m}
+      - alertname: MobulaMajorityLost
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: critical}
+            exp_annotations:
+              summary: "Some nodes of shop reach no majority; `mobula status` lists the dead members"
+      - {alertname: MobulaMajorityAtRisk, eval_time: 35m}
+      - {alertname: MobulaMajorityLost, eval_time: 35m}
+  - interval: 1m
+    input_series:
       - series: 'mobula_members_died_total{job="shop", instance="a"}'
         values: 0x14 1x25
     alert_rule_test:

@@ -6,6 +6,7 @@ mod missing;
 #[cfg(feature = "tasks")]
 mod node;
 mod observe;
+mod retire;
 mod trees;
 #[cfg(feature = "tasks")]
 mod workflows;
@@ -50,6 +51,8 @@ enum Command {
     /// Shows the nodes of a cluster and their free resources, as seen by one node.
     #[command(after_help = OBSERVE_HELP)]
     Status(ObserveArgs),
+    /// Stops counting dead members against the majority, at once and without a vote.
+    Retire(retire::RetireArgs),
     /// Shows the supervision trees of all nodes.
     #[command(after_help = OBSERVE_HELP)]
     Tree(ObserveArgs),
@@ -130,6 +133,7 @@ fn main() -> ExitCode {
         Command::Revoke(flags) => access::revoke(&flags),
         Command::Show(flags) => access::show(&flags.file),
         Command::Status(flags) => observe::status(&flags),
+        Command::Retire(flags) => retire::retire(&flags),
         Command::Tree(flags) => observe::tree(&flags),
         Command::Inspect(flags) => inspect::inspect(&flags),
         Command::Retry(flags) => trees::retry(&flags),

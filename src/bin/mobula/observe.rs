@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use mobula::actors::id::NodeId;
 use mobula::node::{
-    NodeStatus, Observer, ObserverError, Pending, Standing, Status, StoreStatus, Stores, TreeLine,
-    Trees,
+    Majority, NodeStatus, Observer, ObserverError, Pending, Standing, Status, StoreStatus, Stores,
+    TreeLine, Trees,
 };
 use mobula::placement::{Capacity, PendingDemand};
 use mobula::store::ObjectInfo;
@@ -93,7 +93,24 @@ fn status_text(status: &Status) -> String {
     let _ = write!(text, "{} nodes, as {} sees them", living.count() - visitors, status.asked.key);
     text +=
         &if visitors > 0 { format!(", and {visitors} scripts or commands\n") } else { "\n".into() };
+    text.extend(status.majority.iter().map(|majority| majority_text(majority, &status.nodes)));
     text + &silent_text(&status.silent)
+}
+
+fn majority_text(majority: &Majority, nodes: &[NodeStatus]) -> String {
+    let Majority { reachable, counted, dead, .. } = majority;
+    let mut text = match majority.spare() {
+        Some(1) => "the majority can bear 1 more loss".to_owned(),
+        Some(spare) => format!("the majority can bear {spare} more losses"),
+        None => "the majority is lost".to_owned(),
+    };
+    let _ = writeln!(text, ": {reachable} of {counted} members answer");
+    let dead = nodes.iter().filter(|status| dead.contains(&status.node));
+    let names = Vec::from_iter(dead.map(NodeStatus::name)).join(", ");
+    if !names.is_empty() {
+        let _ = writeln!(text, "dead and not retired yet (see `mobula retire`): {names}");
+    }
+    text
 }
 
 fn row(status: &NodeStatus) -> [String; 9] {
@@ -256,8 +273,17 @@ fn status_json(status: &Status) -> Value {
             "actors": node.actors,
         })
     });
+    let majority = status.majority.as_ref().map(|majority| {
+        json!({
+            "counted": majority.counted,
+            "reachable": majority.reachable,
+            "spare": majority.spare(),
+            "dead": majority.dead.iter().map(node_json).collect::<Vec<_>>(),
+        })
+    });
     json!({
         "asked": node_json(&status.asked),
+        "majority": majority,
         "nodes": nodes.collect::<Vec<_>>(),
         "silent": status.silent.iter().map(node_json).collect::<Vec<_>>(),
     })

@@ -1,4 +1,4 @@
-//! `mobula inspect`, `mobula retry` and `mobula retained`.
+//! `mobula inspect`, `mobula retry`, `mobula retained` and `mobula retire`.
 
 use mobula::cluster::Identity;
 use mobula::prelude::*;
@@ -90,4 +90,32 @@ async fn retained_lists_and_deletes_the_state_of_a_removed_child() {
     assert!(read(&book(&node, "telex").await).await.is_empty());
     assert_eq!(read(&book(&node, "fax").await).await, [41]);
     assert_eq!(node.retained_states().await, Ok(Vec::new()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_shows_a_lost_majority_and_retire_restores_it() {
+    let cluster = Cluster::new();
+    let named = |name: &'static str| Program::new(move |node| node.label(format!("node={name}")));
+    let first = cluster.add(&named("shop-1")).await;
+    let dead = [cluster.add(&named("shop-2")).await, cluster.add(&named("shop-3")).await];
+    let status = async || mobula(&cluster, "status", &[]).await.1;
+    let is_healthy = |text: String| text.contains("can bear 1 more loss: 3 of 3 members answer");
+    eventually(async || is_healthy(status().await)).await;
+
+    dead.iter().for_each(|node| cluster.kill(node));
+    eventually(async || first.majority().dead.len() == 2).await;
+    let text = status().await;
+    assert!(text.contains("the majority is lost: 1 of 3 members answer"), "{text}");
+    let listed = text.lines().find(|line| line.contains("`mobula retire`")).unwrap();
+    assert!(listed.contains("shop-2") && listed.contains("shop-3"), "{text}");
+    assert!(first.extension_tables().await.iter().any(|table| table.title == "Majority"));
+
+    let (code, text) = mobula(&cluster, "retire", &["shop-2", "shop-1"]).await;
+    assert!(code == 1 && text.starts_with("shop-2 is retired\n"), "{text}");
+    assert!(text.contains("no dead member \"shop-1\""), "{text}");
+    assert_eq!(mobula(&cluster, "retire", &["shop-3"]).await, (0, "shop-3 is retired\n".into()));
+    let (_, text) = mobula(&cluster, "status", &["--json"]).await;
+    let majority = json!({ "counted": 1, "reachable": 1, "spare": 0, "dead": [] });
+    assert_eq!(text.parse::<serde_json::Value>().unwrap()["majority"], majority);
+    assert!(first.extension_tables().await.iter().all(|table| table.title != "Majority"));
 }

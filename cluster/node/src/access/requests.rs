@@ -92,7 +92,9 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ]),
     ("mobula.members/1", &[
         (&["List"], Right(Members), Ordinary),
-        (&["Ping", "Section", "KeepAlive", "JoinState"], Anybody, Ordinary),
+        (&["Ping", "Section", "KeepAlive", "JoinState", "Fates"], Anybody, Ordinary),
+        // A minority that goes on starts from empty state.
+        (&["Retire"], Right(End), DestroysState),
     ]),
     ("mobula.monitors/1", &[
         (&["Watch"], Handler(Watch), Ordinary),
@@ -122,7 +124,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
         (&["Moved", "Ended", "Flush"], Anybody, Ordinary),
     ]),
     ("mobula.status/1", &[
-        (&["Nodes", "Actors", "Trees", "Objects", "Pending"], Right(Members), Ordinary),
+        (&["Nodes", "Actors", "Trees", "Objects", "Pending", "Majority"], Right(Members), Ordinary),
         (&["Service", "Query", "Outline", "Judge"], Right(Members), Ordinary),
     ]),
     ("mobula.store/1", &[(&["Put", "Get"], Right(Objects), Ordinary)]),
@@ -144,7 +146,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ("mobula.keyed/1", &[
         (&["Read", "Leavers", "Pass"], Right(Checkpoint), Ordinary),
         (&["Claim", "Store", "Discard", "HandOver"], Right(Checkpoint), DestroysState),
-        (&["Confirm", "Delete"], Right(Checkpoint), DestroysState),
+        (&["Confirm", "Delete", "Keep"], Right(Checkpoint), DestroysState),
     ]),
     ("mobula.entity/1", ENTITY),
     ("mobula.entity.foreign/1", ENTITY),

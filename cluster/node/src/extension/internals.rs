@@ -194,3 +194,19 @@ pub fn reaches_majority(node: &Node) -> impl Future<Output = bool> + Send + use<
         peers.most_are_there().await.is_ok()
     }
 }
+
+/// Like [`reaches_majority`], but false on a node that has begun alone although it has seeds.
+#[doc(hidden)]
+pub fn has_sure_majority(node: &Node) -> impl Future<Output = bool> + Send + use<> {
+    let peers = node.cluster().map(|cluster| cluster.peers.clone());
+    async move {
+        let Some(peers) = peers else { return true };
+        peers.has_sure_majority().await.is_ok()
+    }
+}
+
+/// Adds a condition for [`Node::is_ready`]. It must not block.
+#[doc(hidden)]
+pub fn ready_when(node: &Node, condition: fn(&Node) -> bool) {
+    node.0.lifecycle.conditions.lock().push(condition);
+}

@@ -26,9 +26,9 @@ use mobula_net::Verb;
 
 pub use self::internals::{
     ENDED_FOR_MEMORY, REFUSED_FOR_MEMORY, add_label, args_for_all, carrier, code_right, could_hold,
-    describe_exit, engine, exempt_from_size_limit, fenced, gone, has_died, hold_room, hosted,
-    is_of_previous_release, joined, lacks_right, lend_cores, prepare, reaches_majority,
-    reclaim_cores, set_authority, started, trees_of,
+    describe_exit, engine, exempt_from_size_limit, fenced, gone, has_died, has_sure_majority,
+    hold_room, hosted, is_of_previous_release, joined, lacks_right, lend_cores, prepare,
+    reaches_majority, ready_when, reclaim_cores, set_authority, started, trees_of,
 };
 pub(crate) use self::running::Extensions;
 #[doc(hidden)]
@@ -254,11 +254,12 @@ impl Node {
         self.id() == Some(peer) || link.is_some_and(|link| link.may_start(kind, || [0; 5]).is_ok())
     }
 
-    /// Returns the [tables](Extension::tables) of all extensions on this node, and those of its topics
-    /// and its dead letters if it has any.
+    /// Returns the [tables](Extension::tables) of all extensions on this node, and those of its topics,
+    /// its dead letters and a lost majority if it has any.
     pub async fn extension_tables(&self) -> Vec<StatusTable> {
         let Some(cluster) = self.cluster() else { return Vec::new() };
         let mut tables = cluster.extensions.tables().await;
+        tables.extend(crate::observe::table::lost_majority(&self.majority()));
         tables.extend(crate::observe::topics::table(&cluster.topics));
         tables.extend(crate::observe::table::dead_letters(&self.0.engine));
         tables

@@ -6,7 +6,11 @@
 //! - A member that has joined answers it.
 //! - It and every member that it knows have met one of their seeds, so that none of them waits for anybody else.
 //! - Its join timeout has passed, which it logs as a warning.
+//!
+//! Invariant **JN-2**: work with `OnPartition::Wait` does not rely on the times in JN-1. It begins when the node has met
+//! a resident that has joined, or most of its seeds, counting itself.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use crate::members::dials::REDIAL_INTERVAL;
+use crate::members::membership::Membership;
 use crate::members::peers::Peers;
 use crate::members::protocol::MemberMsg;
 
@@ -36,8 +41,31 @@ pub(crate) enum JoinState {
     Joined,
 }
 
+impl Membership {
+    /// Whether this node has found its cluster, or may begin one (JN-1).
+    pub(crate) fn has_joined(&self) -> bool {
+        self.has_joined.load(Ordering::SeqCst)
+    }
+
+    /// Whether this node was told to join others, and has not met them. Only a seed with a key is known to have left.
+    pub(crate) fn awaits_seeds(&self) -> bool {
+        let driven = self.driven();
+        let is_alone = driven.gossip.members().all(|member| member.state.is_gone());
+        (is_alone && !driven.seeds.unnamed.is_empty())
+            || driven.seeds.keyed.iter().any(|(key, _)| driven.gossip.member(*key).is_none())
+    }
+
+    /// Returns a living member that is one of the seeds.
+    fn met_seed(&self) -> Option<NodeId> {
+        let driven = self.driven();
+        let mut living = driven.gossip.members().filter(|member| !member.state.is_gone());
+        let seed = living.find(|member| driven.seeds.contains(member.key, member.address))?;
+        Some(NodeId { key: seed.key, boot: seed.boot })
+    }
+}
+
 impl Peers {
-    /// Marks this node as joined as soon as JN-1 permits that.
+    /// Marks this node as joined as soon as JN-1 permits that, and then notes when JN-2 holds.
     pub(crate) async fn join_cluster(self: Arc<Self>, join_timeout: Duration) {
         if self.membership.has_joined() {
             return;
@@ -55,6 +83,21 @@ impl Peers {
         }
         self.membership.has_joined.store(true, Ordering::SeqCst);
         self.changed.notify_waiters();
+        // The members that prove this may have left when somebody asks.
+        while !self.has_met_cluster().await {
+            sleep(REDIAL_INTERVAL).await;
+        }
+    }
+
+    /// Whether this node can be sure that it has not begun a second cluster (JN-2).
+    pub(super) async fn has_met_cluster(&self) -> bool {
+        let has_met = &self.membership.has_met_cluster;
+        if !has_met.load(Ordering::SeqCst)
+            && (self.has_met_most_seeds() || self.meets_joined_resident().await)
+        {
+            has_met.store(true, Ordering::SeqCst);
+        }
+        has_met.load(Ordering::SeqCst)
     }
 
     /// Waits until this node has joined or is stopping.
@@ -99,6 +142,12 @@ impl Peers {
             }
         }
         is_complete
+    }
+
+    async fn meets_joined_resident(&self) -> bool {
+        let ask = |node| self.join_state_of(node);
+        let states = FuturesUnordered::from_iter(self.other_residents().into_iter().map(ask));
+        states.any(|state| ready(state == JoinState::Joined)).await
     }
 
     async fn join_state_of(&self, node: NodeId) -> JoinState {

@@ -20,6 +20,7 @@ use crate::members::member::{
 };
 use crate::members::peers::Peers;
 use crate::members::protocol::MemberMsg;
+use crate::members::retirement::Retirements;
 use crate::members::samples::Samples;
 use crate::members::seeds::Seeds;
 use crate::routing::frames::GOSSIP;
@@ -39,6 +40,9 @@ pub(crate) struct Membership {
     /// The machine must be stepped at a different time than before.
     pub(super) rescheduled: Notify,
     pub(super) has_joined: AtomicBool,
+    /// Whether it has joined without going on alone (JN-2).
+    pub(super) has_met_cluster: AtomicBool,
+    pub(super) retire_after: Duration,
     is_large: AtomicBool,
     was_large: AtomicBool,
 }
@@ -48,9 +52,10 @@ pub(super) struct Driven {
     pub(super) samples: Samples,
     /// Incarnations that are dead or have left, and when this node learned of it. Gossip knows only the latest
     /// incarnation of each key.
-    gone: BTreeMap<NodeId, (State, Instant)>,
+    pub(super) gone: BTreeMap<NodeId, (State, Instant)>,
+    pub(super) retirements: Retirements,
     /// The visitors among the members, living or not, and possibly this node.
-    visitors: HashSet<NodeId>,
+    pub(super) visitors: HashSet<NodeId>,
     /// The members whose record has arrived, each with the label that names it. Gossip drops the record of
     /// a member that is gone.
     names: HashMap<NodeId, Option<String>>,
@@ -66,7 +71,13 @@ pub(super) struct Driven {
 const GONE_MAX: usize = 4_096;
 
 impl Membership {
-    pub(crate) fn new(me: NodeId, mut seeds: Seeds, config: Config, labels: &[String]) -> Self {
+    pub(crate) fn new(
+        me: NodeId,
+        mut seeds: Seeds,
+        config: Config,
+        labels: &[String],
+        retire_after: Duration,
+    ) -> Self {
         // All nodes may be given the same list.
         seeds.keyed.retain(|(key, _)| *key != me.key);
         // The seed for sampling needs no secrecy; it must only differ between nodes and incarnations.
@@ -76,10 +87,13 @@ impl Membership {
             me,
             born: Instant::now(),
             has_joined: seeds.is_empty().into(),
+            has_met_cluster: seeds.is_empty().into(),
+            retire_after,
             machine: Mutex::new(Driven {
                 gossip,
                 samples: Samples::default(),
                 gone: BTreeMap::new(),
+                retirements: Retirements::default(),
                 visitors: has_visitor_label(labels).then_some(me).into_iter().collect(),
                 names: HashMap::new(),
                 seeds,
@@ -147,42 +161,6 @@ impl Membership {
         self.driven().gone.get(&node).is_some_and(|(_, since)| since.elapsed() < time)
     }
 
-    /// Returns how many nodes are reachable and how many are in the view of this node, itself included in
-    /// both. Nodes that were declared dead are in the second number, since they may be alive on the other side
-    /// of a partition; nodes that left in order are not, and neither are other visitors.
-    pub(crate) fn seen(&self) -> (usize, usize) {
-        let driven = self.driven();
-        let known = driven.gossip.members().filter(|member| {
-            let node = NodeId { key: member.key, boot: member.boot };
-            member.state != State::Left && !driven.visitors.contains(&node)
-        });
-        known.fold((1, 1), |(seen, known), member| {
-            let sees = matches!(member.state, State::Alive | State::Suspect);
-            (seen + usize::from(sees), known + 1)
-        })
-    }
-
-    /// Whether this node has found its cluster, or may begin one (JN-1).
-    pub(crate) fn has_joined(&self) -> bool {
-        self.has_joined.load(Ordering::SeqCst)
-    }
-
-    /// Whether this node was told to join others, and has not met them. Only a seed with a key is known to have left.
-    pub(crate) fn awaits_seeds(&self) -> bool {
-        let driven = self.driven();
-        let is_alone = driven.gossip.members().all(|member| member.state.is_gone());
-        (is_alone && !driven.seeds.unnamed.is_empty())
-            || driven.seeds.keyed.iter().any(|(key, _)| driven.gossip.member(*key).is_none())
-    }
-
-    /// Returns a living member that is one of the seeds.
-    pub(super) fn met_seed(&self) -> Option<NodeId> {
-        let driven = self.driven();
-        let mut living = driven.gossip.members().filter(|member| !member.state.is_gone());
-        let seed = living.find(|member| driven.seeds.contains(member.key, member.address))?;
-        Some(NodeId { key: seed.key, boot: seed.boot })
-    }
-
     pub(crate) fn is_fenced(&self) -> bool {
         self.driven().fenced
     }
@@ -225,10 +203,11 @@ impl Membership {
         self.driven().names.get(&node).cloned().flatten()
     }
 
-    /// Whether a member had left in order before this node could learn what it was.
+    /// Whether a member had left in order, or was retired, and this node has never learned what it was.
     pub(crate) fn has_left_unknown(&self, node: NodeId) -> bool {
         let is_known = self.driven().names.contains_key(&node);
-        !is_known && self.is_gone(node) && !self.has_died(node)
+        let is_retired = self.driven().retirements.contains(node);
+        !is_known && (is_retired || self.is_gone(node) && !self.has_died(node))
     }
 
     /// Returns the labels of one member, which are empty until its record or its profile has arrived.
@@ -329,6 +308,9 @@ impl Peers {
                         let has_left = matches!(event, Event::Left { .. });
                         let state = if has_left { State::Left } else { State::Dead };
                         driven.note_gone(NodeId { key: *key, boot: *boot }, state);
+                    }
+                    if let Event::Alive { key, .. } = &event {
+                        driven.retirements.note_arrival(*key);
                     }
                     if let Event::RecordChanged { key, boot } | Event::Alive { key, boot, .. } =
                         &event
@@ -479,8 +461,14 @@ impl Driven {
 
     fn note_gone(&mut self, node: NodeId, state: State) {
         if self.gone.len() >= GONE_MAX {
-            self.gone.pop_first();
+            let earliest = self.gone.iter().min_by_key(|(_, (_, since))| *since);
+            self.gone.remove(&earliest.map_or(node, |(earliest, _)| *earliest));
         }
         self.gone.insert(node, (state, Instant::now()));
+        if state == State::Left {
+            self.retirements.note_departure(node.key);
+        } else if self.visitors.contains(&node) {
+            self.retirements.insert(node); // RD-2.
+        }
     }
 }

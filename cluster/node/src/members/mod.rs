@@ -5,7 +5,7 @@
 //! records from other sections, and [`candidates`] prepares both for placement. [`quorum`] checks whether a majority
 //! answers, [`boot`] numbers the incarnations of this node, [`seeds`] finds the nodes to join, [`joining`] decides
 //! when they have been found, and [`revocations`] distributes the list of revoked keys. [`watch`] reports
-//! changes of the members to other modules, and [`changes`] to programs.
+//! changes of the members to other modules, and [`changes`] to programs. [`retirement`] stops counting the dead.
 
 pub(crate) mod boot;
 pub(crate) mod candidates;
@@ -21,6 +21,7 @@ pub(crate) mod peers;
 pub(crate) mod protocol;
 pub(crate) mod quorum;
 pub(crate) mod records;
+pub(crate) mod retirement;
 pub(crate) mod revocations;
 pub(crate) mod samples;
 pub(crate) mod seeds;

@@ -10,6 +10,7 @@ use crate::access::authority::Violation;
 use crate::members::joining::JoinState;
 use crate::members::member::Member;
 use crate::members::peers::Peers;
+use crate::members::retirement::Fate;
 use crate::members::samples::Sample;
 use crate::protocol::NodeProtocol;
 
@@ -25,6 +26,10 @@ pub(crate) enum MemberMsg {
     KeepAlive,
     /// Asks how far the receiver is with joining.
     JoinState(Reply<JoinState>),
+    /// Asks what the receiver knows of each of these members. Nodes of 0.5.0 lack this and the next request.
+    Fates { dead: Vec<NodeId>, reply: Reply<Vec<Fate>> },
+    /// Retires the dead members that have these names.
+    Retire { names: Vec<String>, reply: Reply<Vec<NodeId>> },
 }
 
 protocol!(MemberMsg = "mobula.members/1", cold);
@@ -43,6 +48,10 @@ impl NodeProtocol for MemberMsg {
             Self::Section { reply } => reply.send(peers.membership.section()),
             Self::KeepAlive => {}
             Self::JoinState(reply) => reply.send(peers.join_state()),
+            Self::Fates { dead, reply } => {
+                reply.send(dead.into_iter().map(|node| peers.fate_of(node)).collect());
+            }
+            Self::Retire { names, reply } => reply.send(peers.retire_named(&names)),
         }
     }
 }

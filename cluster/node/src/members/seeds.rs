@@ -70,22 +70,23 @@ impl Seeds {
             || self.resolved.iter().flatten().any(|seed| seed == without_key(address))
     }
 
-    /// Whether the first seed is the node with this key and these addresses. A host name can stand for many nodes, so it
-    /// must lead to no other address of the same family.
+    /// Whether the first seed is the node with this key and these addresses.
     fn begins_with(&self, key: PeerKey, addresses: &[String]) -> bool {
-        if let Some(first) = self.first_key {
-            return first == key;
+        match self.first_key {
+            Some(first) => first == key,
+            None => self.resolved.first().is_some_and(|found| is_only_own(found, addresses)),
         }
-        let found = self.resolved.first().map_or(&[][..], Vec::as_slice);
-        let is_own = |found: &String| {
-            // Debian resolves the name of its own host to this address, which no interface lists.
-            let listed = found.replace("/127.0.1.1/", "/127.0.0.1/");
-            addresses.iter().map(|own| without_key(own)).any(|own| own == found || own == listed)
+    }
+
+    /// Whether the node with these addresses and `members` are more than half of that node and its seeds.
+    fn are_mostly_among(&self, addresses: &[String], members: &[(PeerKey, &str)]) -> bool {
+        let keyed = self.keyed.iter().map(|(seed, _)| members.iter().any(|(key, _)| key == seed));
+        let leads_to_member = |found: &Vec<String>| {
+            members.iter().any(|(_, address)| found.iter().any(|it| it == without_key(address)))
         };
-        ["/ip4/", "/ip6/"].into_iter().any(|family| {
-            let mut of_family = found.iter().filter(|it| it.starts_with(family)).peekable();
-            of_family.peek().is_some() && of_family.all(is_own)
-        })
+        let unnamed = self.resolved.iter().filter(|found| !is_only_own(found, addresses));
+        let met = Vec::from_iter(keyed.chain(unnamed.map(leads_to_member)));
+        2 * (1 + met.iter().filter(|is_met| **is_met).count()) > 1 + met.len()
     }
 }
 
@@ -132,6 +133,20 @@ impl std::fmt::Display for Endpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}", self.host, self.port)
     }
+}
+
+/// Whether a seed with the addresses `found` is the node with the addresses `own`. A host name can stand for many nodes,
+/// so it must lead to no other address of the same family.
+fn is_only_own(found: &[String], own: &[String]) -> bool {
+    let is_own = |found: &String| {
+        // Debian resolves the name of its own host to this address, which no interface lists.
+        let listed = found.replace("/127.0.1.1/", "/127.0.0.1/");
+        own.iter().map(|own| without_key(own)).any(|own| own == found || own == listed)
+    };
+    ["/ip4/", "/ip6/"].into_iter().any(|family| {
+        let mut of_family = found.iter().filter(|it| it.starts_with(family)).peekable();
+        of_family.peek().is_some() && of_family.all(is_own)
+    })
 }
 
 fn without_key(address: &str) -> &str {
@@ -201,6 +216,15 @@ impl Peers {
     pub(super) fn is_first_seed(&self) -> bool {
         let addresses = self.net(Net::addresses).unwrap_or_default();
         self.membership.driven().seeds.begins_with(self.id.key, &addresses)
+    }
+
+    /// Whether most of the seeds are living members, counting this node (JN-2).
+    pub(super) fn has_met_most_seeds(&self) -> bool {
+        let addresses = self.net(Net::addresses).unwrap_or_default();
+        let driven = self.membership.driven();
+        let living = driven.gossip.members().filter(|member| !member.state.is_gone());
+        let living = Vec::from_iter(living.map(|member| (member.key, member.address)));
+        driven.seeds.are_mostly_among(&addresses, &living)
     }
 
     /// The addresses of the members that are living or connected, without their keys. That of any other

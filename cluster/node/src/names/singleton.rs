@@ -139,7 +139,7 @@ impl Singleton {
             if node.lookup::<M>(&self.name).await.is_ok() {
                 return Err(NameError::Taken(self.name.clone()).into());
             }
-            let majority = cluster.peers.most_are_there().await;
+            let majority = cluster.peers.has_sure_majority().await;
             majority.map_err(|Minority { seen, known }| ClaimError::Minority { seen, known })?;
         }
         Ok(node.register(&self.name, actor).await?)

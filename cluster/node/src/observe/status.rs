@@ -26,6 +26,7 @@ use crate::access::authority::Violation;
 use crate::check::{Finding, Outline, Rehearsal};
 use crate::cluster::Cluster;
 use crate::members::member::{Member, Standing};
+use crate::members::quorum::Majority;
 use crate::members::records::{free, total};
 use crate::placing::queue::Unplaced;
 use crate::protocol::{NodeProtocol, module_id};
@@ -129,6 +130,8 @@ pub(crate) enum StatusQuery {
     Outline { outline: Reply<Outline> },
     /// Asks what the deploy of a program would do here, and which of its trees have their roots here.
     Judge { new: Box<Rehearsal>, findings: Reply<(Vec<Finding>, Vec<String>)> },
+    /// Requests how this node counts the members. Nodes of 0.5.0 lack this query.
+    Majority { majority: Reply<Majority> },
 }
 
 protocol!(StatusQuery = "mobula.status/1", cold);
@@ -150,6 +153,7 @@ impl NodeProtocol for StatusQuery {
             Self::Trees { lines } => lines.send(tree_lines(&cluster).await),
             Self::Objects { objects } => objects.send(store(&cluster.objects.store)),
             Self::Pending { demand } => demand.send(cluster.pending.unplaced()),
+            Self::Majority { majority } => majority.send(cluster.peers.membership.majority()),
             Self::Service { name, status } => status.send(cluster.extensions.status(&name).await),
             Self::Outline { outline } => {
                 if let Some(own) = super::check::outline(cluster).await {

@@ -131,3 +131,15 @@ pub(crate) fn dead_letters(engine: &mobula_actors::Engine) -> Option<StatusTable
     }
     Some(table).filter(|table| !table.rows.is_empty())
 }
+
+/// Returns a problem if dead members have cost a node its majority.
+pub(crate) fn lost_majority(majority: &crate::Majority) -> Option<StatusTable> {
+    let crate::Majority { counted, reachable, dead } = majority;
+    let problem = format!(
+        "only {reachable} of {counted} members answer, which is no majority: bring the dead ones back, or if they \
+         are gone for good, run `mobula retire`"
+    );
+    let mut table = StatusTable::new("Majority", ["Dead members", "Problem"]);
+    table.push([dead.len().into(), StatusValue::Warning(problem)]);
+    (majority.spare().is_none() && !dead.is_empty()).then_some(table)
+}

@@ -29,6 +29,7 @@ use crate::extension::{Extension, ExtensionStatus};
 use crate::members::boot::unix_ms;
 use crate::members::member::Standing;
 use crate::members::peers::origin_of;
+use crate::members::quorum::Majority;
 use crate::members::seeds::Seeds;
 use crate::observe::status::{NODES_PER_ANSWER, NodeStatus, StatusQuery, StoreStatus};
 use crate::placing::queue::Unplaced;
@@ -57,6 +58,8 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// Nodes in that view that are not gone and did not reply in time.
     pub silent: Vec<NodeId>,
+    /// How that node counts the members; `None` if it is of the previous release.
+    pub majority: Option<Majority>,
 }
 
 /// The supervision trees of a cluster.
@@ -151,6 +154,11 @@ impl Observer {
     pub async fn status(&self, timeout: Duration) -> Result<Status, ObserverError> {
         let deadline = deadline_after(timeout);
         let mut nodes = self.nodes(self.first, deadline).await?;
+        let mut majority = None;
+        if self.cluster.peers.link(self.first).is_some_and(|link| !link.is_of_previous_release()) {
+            let ask = |majority| StatusQuery::Majority { majority };
+            majority = Some(ask_of(&self.cluster, self.first, deadline, ask).await?);
+        }
         let asked = self.each(&nodes, deadline, |count| StatusQuery::Actors { count });
         let answers: HashMap<_, _> = asked.await.into_iter().collect();
         let mut silent = Vec::new();
@@ -160,7 +168,7 @@ impl Observer {
                 silent.push(status.node);
             }
         }
-        Ok(Status { asked: self.first, nodes, silent })
+        Ok(Status { asked: self.first, nodes, silent, majority })
     }
 
     /// Returns the supervision trees of all nodes in the view of the first node. If some do not reply, this

@@ -12,7 +12,7 @@ impl Placer {
     /// Refuses an exclusive actor if nothing could prevent a second run (OW-1).
     pub(crate) async fn own(&self, request: &Request) -> Result<(), SpawnError> {
         let membership = &self.peers.membership;
-        let is_alone = || membership.seen().1 == 1 && !membership.awaits_seeds();
+        let is_alone = || membership.is_alone() && !membership.awaits_seeds();
         if !request.settings.exclusive || self.hosting.authority.initialized() || is_alone() {
             return Ok(());
         }

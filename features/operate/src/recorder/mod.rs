@@ -173,6 +173,9 @@ impl Extension for Recorder {
         let count = |wanted| members.iter().filter(|node| node.standing == wanted).count() as f64;
         set("mobula_members_alive", count(Standing::Alive));
         set("mobula_members_unreachable", count(Standing::Suspect) + count(Standing::Unreachable));
+        let majority = node.majority();
+        set("mobula_members_spare", majority.spare().map_or(-1.0, |spare| spare as f64));
+        set("mobula_members_dead", majority.dead.len() as f64);
         let mut died = std::mem::take(&mut *self.died.lock());
         // A script that is killed is no loss to the cluster.
         died.retain(|node| !members.iter().any(|it| it.node == *node && it.is_visitor()));

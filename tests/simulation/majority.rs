@@ -1,0 +1,230 @@
+//! Who counts towards the majority, and what a host with `OnPartition::Wait` does without one.
+
+use std::time::{Duration, Instant};
+
+use mobula::actors::OnPartition;
+use mobula::cluster::{ClaimError, RetireError, Singleton};
+use mobula::keyed::KeyedOptions;
+use mobula::node::limits::RETIRE_AFTER_DEFAULT;
+use mobula::prelude::*;
+use mobula::testing::{PATIENCE, Program, SimulatedCluster, Simulation, eventually};
+use tokio::time::sleep;
+
+use crate::add_nodes;
+
+const KEYS: u64 = 24;
+const WAIT: KeyedOptions = KeyedOptions::new().on_partition(OnPartition::Wait);
+
+#[derive(Serialize, Deserialize)]
+struct Account(u64);
+
+#[mobula::actor(kind = "test.majority.account")]
+impl Account {
+    fn new(_owner: String) -> Self {
+        Self(0)
+    }
+
+    #[stored]
+    pub fn add(&mut self, cents: u64) -> u64 {
+        self.0 += cents;
+        self.0
+    }
+}
+
+/// RD-1.
+#[test]
+fn a_dead_member_is_retired_after_the_stated_time_also_for_a_node_that_joins_later() {
+    simulate(async |cluster| {
+        let nodes = add_nodes(cluster, 5, &plain()).await;
+        kill(cluster, &nodes[3..]).await;
+        let died = Instant::now();
+        assert_eq!(count(&nodes[0]), (3, 5, Some(0)));
+        eventually(async || nodes[..3].iter().all(|it| count(it) == (3, 3, Some(1)))).await;
+        let second = Duration::from_secs(1);
+        let expected = RETIRE_AFTER_DEFAULT - second..RETIRE_AFTER_DEFAULT + 3 * second;
+        assert!(expected.contains(&died.elapsed()), "{:?}", died.elapsed());
+        let new = cluster.add(&plain()).await;
+        eventually(async || count(&new) == (4, 4, Some(1))).await;
+    });
+}
+
+/// RD-1.
+#[test]
+fn a_minority_retires_nobody_however_many_nodes_join_it() {
+    simulate(async |cluster| {
+        let nodes = add_nodes(cluster, 4, &plain()).await;
+        kill(cluster, &nodes[2..]).await;
+        let living = add_nodes(cluster, 3, &plain()).await;
+        sleep(3 * RETIRE_AFTER_DEFAULT).await;
+        cluster.drain(&living[4]).await;
+        sleep(RETIRE_AFTER_DEFAULT).await;
+        assert_eq!(Vec::from_iter(living[..4].iter().map(count)), [(4, 6, Some(0)); 4]);
+    });
+}
+
+/// RD-1.
+#[test]
+fn only_the_larger_side_of_a_partition_retires_the_other_and_goes_on_when_they_meet() {
+    simulate(async |cluster| {
+        let nodes = add_nodes(cluster, 5, &plain()).await;
+        let outage = cluster.silence(&nodes[..2]);
+        eventually(async || nodes[2..].iter().all(|it| count(it) == (3, 3, Some(1)))).await;
+        sleep(2 * RETIRE_AFTER_DEFAULT).await;
+        assert_eq!([count(&nodes[0]), count(&nodes[1])], [(2, 5, None); 2]);
+        drop(outage);
+        eventually(async || nodes[..2].iter().all(Node::is_fenced)).await;
+        assert!(!nodes[2..].iter().any(Node::is_fenced));
+    });
+}
+
+#[test]
+fn a_node_that_leaves_first_casts_its_vote() {
+    simulate(async |cluster| {
+        assert_eq!(count_after_death_and_drain(cluster, PATIENCE).await, (1, 1, Some(0)));
+    });
+}
+
+#[test]
+fn retiring_can_be_turned_off() {
+    simulate(async |cluster| {
+        assert_eq!(count_after_death_and_drain(cluster, Duration::MAX).await, (1, 2, None));
+    });
+}
+
+/// RD-2.
+#[test]
+fn a_visitor_counts_neither_for_itself_nor_for_a_node_that_joins_after_its_death() {
+    simulate(async |cluster| {
+        let first = cluster.add(&plain()).await;
+        for _ in 0..3 {
+            let visitor = cluster.add(&Program::new(|node| node.visitor())).await;
+            eventually(async || count(&visitor) == (1, 1, Some(0))).await;
+            kill(cluster, &[visitor]).await;
+        }
+        let new = cluster.add(&Program::new(|node| node.host::<Account>())).await;
+        let account = new.supervised(Account::spec(String::new())).on_cluster("account").await;
+        assert_eq!(account.unwrap().add(1).await, Ok(1));
+        eventually(async || [count(&first), count(&new)] == [(2, 2, Some(0)); 2]).await;
+        assert_eq!(new.statuses().len(), 2);
+    });
+}
+
+/// KJ-1, KJ-2.
+#[test]
+fn hosts_without_a_majority_are_not_ready_and_keep_every_key_through_a_deploy() {
+    simulate(async |cluster| {
+        let program = Program::new(|node| node.host_keyed_with::<Account>(WAIT));
+        let hosts = add_nodes(cluster, 3, &program).await;
+        let others = add_nodes(cluster, 4, &plain()).await.split_off(3);
+        let is_settled = |host: &Node| {
+            host.keyed_status::<Account>()
+                .is_some_and(|it| it.hosts == 3 && it.unsettled_shards == 0)
+        };
+        eventually(async || hosts.iter().all(is_settled)).await;
+        for key in 0..KEYS {
+            hosts[0].keyed::<Account>(key.to_string()).add(100 + key).await.unwrap();
+        }
+        assert!(hosts.iter().all(Node::is_ready));
+
+        // Some shards are left with a single copy, whose host cannot become their owner.
+        let dead = [&hosts[2..], &others].concat();
+        kill(cluster, &dead).await;
+        eventually(async || !hosts[0].is_ready() && !hosts[1].is_ready()).await;
+        for old in &hosts[..2] {
+            let new = cluster.replace(old, &program).await;
+            assert!(!new.is_ready());
+        }
+        let new = cluster.nodes().remove(0);
+        let refused = new.keyed::<Account>("0").add(1).await;
+        assert!(matches!(refused, Err(CallError::Rejected(Why::Denied(_)))), "{refused:?}");
+
+        let living = new.id().unwrap().to_string();
+        assert!(matches!(new.retire(&living).await, Err(RetireError::NotDead(_))));
+        for id in dead.iter().filter_map(Node::id) {
+            assert_eq!(new.retire(&id.key.to_string()).await.unwrap(), [id]);
+        }
+        eventually(async || cluster.nodes().iter().all(Node::is_ready)).await;
+        for key in 0..KEYS {
+            assert_eq!(new.keyed::<Account>(key.to_string()).add(0).await, Ok(100 + key));
+        }
+    });
+}
+
+/// JN-2.
+#[test]
+fn a_first_seed_that_is_alone_does_no_work_that_waits_until_it_meets_another_seed() {
+    simulate(async |cluster| {
+        let seeds = ["127.0.0.1:9001", "127.0.0.1:9002", "127.0.0.1:9003"];
+        let start = async |address| {
+            let host = cluster.member().host_keyed_with::<Account>(WAIT);
+            host.listen(address).join(seeds).start().await.unwrap()
+        };
+        let first = start(seeds[0]).await;
+        let script = cluster.member().visitor().join(first.addresses()).start().await.unwrap();
+        let refused = first.keyed::<Account>("anna").add(1).await;
+        assert!(matches!(refused, Err(CallError::Rejected(Why::Denied(_)))), "{refused:?}");
+        let singleton = Singleton::new("bank").on_partition(OnPartition::Wait);
+        let bank = first.spawn(Account::spec(String::new())).await.unwrap();
+        let claim = singleton.try_claim(&first, &bank).await;
+        assert!(matches!(claim, Err(ClaimError::Minority { .. })) && !first.is_ready());
+
+        let second = start(seeds[1]).await;
+        eventually(async || first.is_ready() && second.is_ready()).await;
+        assert_eq!(script.keyed::<Account>("anna").add(1).await, Ok(1));
+        second.stop().await;
+        eventually(async || count(&first) == (1, 1, Some(0))).await;
+        assert!(singleton.try_claim(&first, &bank).await.is_ok());
+    });
+}
+
+/// JN-2.
+#[test]
+fn a_call_to_a_host_that_waits_for_its_seed_is_answered_when_that_comes() {
+    simulate(async |cluster| {
+        let host = || cluster.member().host_keyed_with::<Account>(WAIT);
+        let early = host().join(["127.0.0.1:9001"]).start().await.unwrap();
+        let start_seed = async {
+            sleep(Duration::from_secs(10)).await;
+            host().listen("127.0.0.1:9001").start().await.unwrap()
+        };
+        let account = early.keyed::<Account>("anna");
+        let (balance, seed) = tokio::join!(account.add(1).timeout(PATIENCE), start_seed);
+        assert_eq!(balance, Ok(1));
+        assert!(seed.is_ready());
+    });
+}
+
+fn simulate(test: impl AsyncFn(&SimulatedCluster) + Send + Sync + 'static) {
+    Simulation::new().seeds(0..1).repeat_first(0).run(test);
+}
+
+fn plain() -> Program {
+    Program::new(|node| node)
+}
+
+/// Returns how many members answer, how many count, and how many more can be lost.
+fn count(node: &Node) -> (usize, usize, Option<usize>) {
+    let majority = node.majority();
+    (majority.reachable, majority.counted, majority.spare())
+}
+
+async fn count_after_death_and_drain(
+    cluster: &SimulatedCluster,
+    retire_after: Duration,
+) -> (usize, usize, Option<usize>) {
+    let nodes = add_nodes(cluster, 3, &Program::new(move |it| it.retire_after(retire_after))).await;
+    kill(cluster, &nodes[2..]).await;
+    sleep(2 * RETIRE_AFTER_DEFAULT).await;
+    assert_eq!(count(&nodes[1]), (2, 3, Some(0)));
+    cluster.drain(&nodes[0]).await;
+    eventually(async || count(&nodes[1]).0 == 1).await;
+    count(&nodes[1])
+}
+
+/// Kills nodes at once, and waits until the others have declared them dead.
+async fn kill(cluster: &SimulatedCluster, nodes: &[Node]) {
+    let ids = Vec::from_iter(nodes.iter().filter_map(Node::id));
+    nodes.iter().for_each(|node| cluster.kill(node));
+    let knows = |node: &Node| ids.iter().all(|id| mobula::extension::has_died(node, *id));
+    eventually(async || cluster.nodes().iter().all(knows)).await;
+}
