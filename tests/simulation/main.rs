@@ -1,13 +1,18 @@
 //! Real nodes in virtual time. `MOBULA_SEEDS=0..5000` runs further seeds.
 
+#![allow(unreachable_pub)] // A test exports nothing: `pub` marks what its modules share.
+
 mod directories;
 mod guarantees;
 mod majority;
+mod methods;
 mod network;
 mod planned_changes;
 mod roles;
 mod runs;
 mod succession;
+#[path = "../cluster/warnings.rs"]
+mod warnings;
 
 use mobula::prelude::*;
 use mobula::testing::{Disturbance, Program, SimulatedCluster};
