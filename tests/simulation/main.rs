@@ -4,6 +4,7 @@
 
 mod directories;
 mod guarantees;
+mod lost_quorums;
 mod majority;
 mod methods;
 mod network;

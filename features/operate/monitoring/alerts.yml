@@ -105,7 +105,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} cannot use the journal, so its workflows, entities and streams wait"
-      # These two counters appear with their first event, which `increase` alone would miss. Looking back for an hour
+      # These three counters appear with their first event, which `increase` alone would miss. Looking back for an hour
       # keeps a missed scrape from making an old event look new.
       - alert: MobulaSupervisorGaveUp
         expr: >-
@@ -118,6 +118,16 @@ groups:
           severity: critical
         annotations:
           summary: "A supervisor has given up in the last 10 minutes; `mobula top` lists the failures"
+      - alert: MobulaTreeLostState
+        expr: >-
+          sum by (job) (
+            increase(mobula_tree_losses_total[10m]) > 0
+            or mobula_tree_losses_total unless last_over_time(mobula_tree_losses_total[1h] offset 10m)
+          )
+        labels:
+          severity: critical
+        annotations:
+          summary: "A tree may have lost stored state in the last 10 minutes; the dashboard and the log name it"
       - alert: MobulaDeadLetters
         expr: >-
           sum by (job, reason) (

@@ -48,21 +48,26 @@ impl<N: Copy + Ord + Debug> Council<N> {
         }
     }
 
-    /// Whether this is a root that can commit nothing any more, because too many members are dead.
+    /// Whether too many members are dead for this root to commit anything, or for this candidate to be elected. A
+    /// candidate counts only once all living members have voted for it, so it has the newest charter that survives.
     #[must_use]
     pub fn lacks_quorum(&self) -> bool {
         let lives = |node: &N| !self.gone.contains(node);
         !self.charter.closed
-            && match self.role {
+            && match &self.role {
                 Role::Root { .. } => !self.charter.hold(lives),
-                Role::Candidate { rules, .. } => rules && !self.charter.elect(lives),
+                Role::Candidate { rules, granted } => {
+                    let mut living = self.charter.members().filter(lives);
+                    !self.charter.elect(lives)
+                        && (*rules || living.all(|node| granted.contains(&node)))
+                }
                 Role::Member => false,
             }
     }
 
-    /// Makes the living members the council of a root that [lacks its quorum](Self::lacks_quorum).
+    /// Makes the living members the council if it [lacks its quorum](Self::lacks_quorum), with this one as its root.
     ///
-    /// The others can no longer agree to that, so CO-3 holds only if they have not elected a root of their own. The
+    /// The others can no longer agree to that, so CO-1 to CO-3 hold only if they have gone no further on their own. The
     /// driver must have evidence from outside the council, such as an answer from most nodes of the cluster.
     pub fn drop_dead_members(&mut self, now: Time, out: &mut Vec<Output<N>>) {
         if !self.lacks_quorum() {

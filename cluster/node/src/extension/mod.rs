@@ -255,12 +255,13 @@ impl Node {
     }
 
     /// Returns the [tables](Extension::tables) of all extensions on this node, and those of its topics,
-    /// its dead letters and a lost majority if it has any.
+    /// its dead letters, a lost majority and the lost state of trees if it has any.
     pub async fn extension_tables(&self) -> Vec<StatusTable> {
         let Some(cluster) = self.cluster() else { return Vec::new() };
         let mut tables = cluster.extensions.tables().await;
         tables.extend(crate::observe::table::lost_majority(&self.majority()));
         tables.extend(crate::observe::topics::table(&cluster.topics));
+        tables.extend(cluster.trees.losses.table());
         tables.extend(crate::observe::table::dead_letters(&self.0.engine));
         tables
     }

@@ -131,6 +131,13 @@ impl Routing {
         older.map(|(root, _)| *root)
     }
 
+    /// Whether the tree that was founded with this id has a root.
+    pub(crate) fn has_root(&self, tree: TreeKey, id: ActorId) -> bool {
+        let trees = self.roots.trees.lock();
+        let mut entries = trees.get(&tree).into_iter().flatten();
+        entries.any(|(root, entry)| entry.founded.id == id && self.is_ruling(*root, entry))
+    }
+
     /// Whether a tree has a later root than `home`, which has not found this child or its record.
     pub(crate) fn has_started_without(&self, tree: TreeKey, home: NodeId, child: ActorId) -> bool {
         let trees = self.roots.trees.lock();

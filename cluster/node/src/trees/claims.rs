@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
 use crate::trees::protocol::TreeMsg;
+use crate::trees::records::has_checkpoints;
 use crate::trees::root::FOUND_WITHIN;
 
 /// The claims of this node, by the name of the tree.
@@ -54,7 +55,7 @@ impl Trees {
             asked.timeout(FOUND_WITHIN).await.ok().flatten()
         });
         let found = join_all(asked).await.into_iter().flatten();
-        match found.chain(self.tree_here(name)).max() {
+        match found.chain(self.holder_of(name)).max() {
             Some((_, node)) => Err(node),
             None => Ok(claimed),
         }
@@ -76,7 +77,7 @@ impl Trees {
         started: ActorId,
     ) -> Option<(u64, NodeId)> {
         let mut claims = self.claims.0.lock();
-        if let Some(root) = self.tree_here(name) {
+        if let Some(root) = self.holder_of(name) {
             return Some(root);
         }
         let claim = claims.get_mut(name)?;
@@ -85,6 +86,11 @@ impl Trees {
         }
         claim.lost_to.get_or_insert(from);
         None
+    }
+
+    /// Like [`tree_here`](Self::tree_here), but a tree with checkpoints keeps its name while it cannot go on (LO-1).
+    fn holder_of(&self, name: &str) -> Option<(u64, NodeId)> {
+        self.councils.root_of(name, |council| self.goes_on(council) || has_checkpoints(council))
     }
 }
 

@@ -198,19 +198,16 @@ impl Councils {
         self.seats().get(id).map_or(1, |seat| seat.council.replicas())
     }
 
-    /// Returns the newest known root of a tree with this name, and its term. The root may be dead
-    /// if its council is about to replace it.
+    /// Returns the newest known root of the trees with this name that `counts` selects, and its term. The root may be
+    /// dead.
     pub(crate) fn root_of(
         &self,
         name: &str,
-        lives: impl Fn(&NodeId) -> bool,
+        counts: impl Fn(&Council<NodeId>) -> bool,
     ) -> Option<(u64, NodeId)> {
         let seats = self.seats();
         let trees = seats.iter().filter(|(id, _)| id.name == name).map(|(_, seat)| &seat.council);
-        let is_running = |council: &&Council<NodeId>| {
-            !council.is_out() && (lives(&council.root().1) || council.could_elect(&lives))
-        };
-        trees.filter(is_running).map(Council::root).max()
+        trees.filter(|council| !council.is_out() && counts(council)).map(Council::root).max()
     }
 
     /// Adds a council if there is none for this id. Returns `false` if the limit is reached.
@@ -287,31 +284,6 @@ impl Trees {
                 () = members => {}
             }
         }
-    }
-
-    /// Lets the roots here whose councils have lost their quorum go on without the dead members, if most nodes of the
-    /// cluster answer. A root that those members may have elected is then in a minority, which will not remain.
-    fn repair_councils(self: &Arc<Self>) {
-        let stuck = self.councils.all(|seat| seat.council.lacks_quorum());
-        if stuck.is_empty() || self.peers.membership.is_fenced() {
-            return;
-        }
-        let trees = self.clone();
-        self.peers.system.runtime().spawn_boxed(async move {
-            if trees.peers.most_are_there().await.is_err() {
-                return;
-            }
-            for id in stuck
-                .iter()
-                .filter(|id| trees.councils.read(id, Council::lacks_quorum) == Some(true))
-            {
-                tracing::warn!(
-                    target: "mobula::node", tree = id.name,
-                    "most nodes that stored a tree are gone, so its root copies it to others"
-                );
-                trees.change_council(id, Council::drop_dead_members);
-            }
-        });
     }
 
     /// Whether a message brings code into a council, or is meant for one that has some. The node that

@@ -106,7 +106,12 @@ impl Trees {
         }
         self.step_council(id, Input::Close);
         let remaining = ClusterTree::new(Arc::downgrade(self), id.name.clone());
-        for state in self.states_of_duplicate(id) {
+        let states = self.states_of_duplicate(id);
+        if !states.is_empty() {
+            let what = "has lost its state to an older tree of its name: see `mobula retained`";
+            self.losses.report(&id.name, what);
+        }
+        for state in states {
             let request = |retained| RootRequest::Retain(state.clone(), retained);
             if let Err(error) = remaining.ask(TREE_REQUEST_TIMEOUT, request).await {
                 tracing::error!(

@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
-use mobula_actors::Reply;
 use mobula_actors::id::NodeId;
+use mobula_actors::{CallError, Reply, Why};
 use mobula_decisions::council::Council;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -41,7 +41,7 @@ impl Trees {
         };
         tokio::select! {
             biased;
-            () = self.peers.fenced() => {}
+            () = self.peers.fenced() => return,
             left = timeout_at(deadline, left) => if left.is_err() {
                 tracing::warn!(
                     target: "mobula::node",
@@ -49,6 +49,7 @@ impl Trees {
                 );
             },
         }
+        seats.iter().for_each(|id| self.report_last_copy(id));
     }
 
     /// Takes a member out of a council whose root is here, and answers when that is done (LV-1).
@@ -90,8 +91,16 @@ impl Trees {
             }
             let is_living = self.peers.membership.is_living(root);
             if let Some(module) = self.peers.module(root).filter(|_| is_living) {
-                // A root that does not answer is dead, or is about to be declared so.
-                let _ = module.call(|done| TreeMsg::Withdraw { id: id.clone(), done }).await;
+                let left = module.call(|done| TreeMsg::Withdraw { id: id.clone(), done }).await;
+                let is_answered = matches!(
+                    left,
+                    Ok(()) | Err(CallError::Rejected(Why::Denied(_) | Why::Incompatible(_)))
+                );
+                // A silent root may be about to be declared dead, and the election then needs this vote (LV-1).
+                if !is_answered && !self.peers.are_all_leaving() {
+                    self.peers.hears_soon(|| !self.peers.membership.is_living(root)).await;
+                    continue;
+                }
             }
             if !self.is_between_roots(id) && self.root_of_council(id) == Some(root) {
                 return;
@@ -102,12 +111,11 @@ impl Trees {
     /// Whether a tree is getting a new root, which may need the vote of this node, or may be this node.
     fn is_between_roots(&self, id: &CouncilId) -> bool {
         let Some(root) = self.root_of_council(id) else { return false };
-        let lives = |node: &NodeId| self.peers.membership.is_living(*node);
         let is_unsettled = if root == self.peers.id {
             !self.has_adopted(id)
         } else {
-            (!lives(&root) || self.is_released_by(root, id))
-                && self.councils.read(id, |council| council.could_elect(lives)) == Some(true)
+            (!self.peers.membership.is_living(root) || self.is_released_by(root, id))
+                && self.councils.read(id, |council| self.can_replace_root(council)) == Some(true)
         };
         is_unsettled && !self.peers.are_all_leaving()
     }

@@ -6,6 +6,7 @@
 //! until then. Through a [`handle`], any node sends [`requests`] to the current root. The root makes [`updates`]
 //! when the [`declarations`] of the nodes have [`changes`]. The checkpoint of a child that such an update
 //! removes is [`retained`]. A node that is [`leaving`] passes its trees on, and [`duplicates`] of a tree end.
+//! A council that has lost its quorum is repaired, and [`losses`] of state are reported.
 
 mod candidates;
 pub(crate) mod changes;
@@ -16,6 +17,7 @@ mod duplicates;
 pub(crate) mod handle;
 mod leaving;
 pub(crate) mod lines;
+mod losses;
 mod new_start;
 pub(crate) mod orphans;
 pub(crate) mod protocol;
@@ -53,6 +55,7 @@ pub(crate) struct Trees {
     councils: Councils,
     claims: Claims,
     declarations: declarations::Declarations,
+    pub(crate) losses: losses::Losses,
     /// The adoptions that their hosts have not answered yet.
     unconfirmed_adoptions: AtomicUsize,
     /// The trees that are giving way to older ones of the same name.
@@ -75,6 +78,7 @@ impl Trees {
             councils: Councils::default(),
             claims: Claims::default(),
             declarations: declarations::Declarations::default(),
+            losses: losses::Losses::default(),
             unconfirmed_adoptions: AtomicUsize::new(0),
             ending: Mutex::default(),
             stored: Mutex::default(),

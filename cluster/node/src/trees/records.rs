@@ -15,7 +15,7 @@ use crate::members::boot::unix_ms;
 use crate::routing::roots::Founded;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
-use crate::trees::retained::retained_kinds;
+use crate::trees::retained::{RETAINED, retained_kinds};
 use crate::trees::root::SPEC;
 use crate::trees::stored_spec::{StoredChild, StoredSpec, decode_with_args};
 
@@ -23,6 +23,8 @@ use crate::trees::stored_spec::{StoredChild, StoredSpec, decode_with_args};
 const ADDED: &str = "added/";
 /// The same for the identities of all children.
 const IDENTITY: &str = "child/";
+/// The same for their checkpoints.
+const STATE: &str = "state/";
 /// The key of the time at which the tree was founded.
 const FOUNDED: &str = "founded";
 
@@ -53,7 +55,7 @@ fn identity_of(child: &str) -> String {
 }
 
 pub(super) fn state_of(child: &str) -> String {
-    format!("state/{child}")
+    format!("{STATE}{child}")
 }
 
 fn spec_of(child: &str) -> String {
@@ -63,6 +65,11 @@ fn spec_of(child: &str) -> String {
 pub(super) fn encoded(record: &impl Serialize) -> Bytes {
     // Records are plain data, which can always be encoded.
     postcard::to_allocvec(record).unwrap_or_default().into()
+}
+
+/// Whether a council stores a checkpoint of a child, or retains one.
+pub(super) fn has_checkpoints(council: &Council<NodeId>) -> bool {
+    council.facts(STATE).chain(council.facts(RETAINED)).next().is_some()
 }
 
 /// Whether these records name a child of a code kind, or retain the checkpoint of one.

@@ -27,7 +27,7 @@ use crate::trees::stored_spec::StoredChild;
 pub const RETENTION: Duration = Duration::from_hours(7 * 24);
 
 /// The prefix of the keys of retained checkpoints.
-const RETAINED: &str = "retained/";
+pub(super) const RETAINED: &str = "retained/";
 
 /// The checkpoint of a child that a deploy has removed from a tree on the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -240,7 +240,7 @@ impl Trees {
 
     /// Returns the term and the node of the tree's root, as far as this node knows them.
     pub(crate) fn tree_here(&self, name: &str) -> Option<(u64, NodeId)> {
-        self.councils.root_of(name, |node| self.peers.membership.is_living(*node))
+        self.councils.root_of(name, |council| self.goes_on(council))
     }
 }
 
@@ -264,8 +264,9 @@ impl Placer {
             again?.ok_or_else(|| SuperviseError::Exists { name: name.clone(), node })
         };
         let claimed = match trees.claim(&id).await {
-            Ok(claimed) => claimed,
-            Err(node) => return exists(node).await,
+            Err(node) if !trees.peers.membership.is_gone(node) => return exists(node).await,
+            // A tree whose root is gone may need most nodes in order to continue, as a new one does.
+            claimed => claimed,
         };
         if let Err(Minority { seen, known }) = trees.peers.most_are_there().await {
             let others = "the others may already have this tree: try again when most nodes answer";
@@ -273,10 +274,11 @@ impl Placer {
             return Err(SuperviseError::Bound(why));
         }
         let root = TreeRoot::new(stored.clone(), &stored, 1);
-        let founded = match claimed.redeem(|| trees.found_council(&id, root.clone())) {
-            Ok(founded) => founded,
-            Err(node) => return exists(node).await,
-        };
+        let founded =
+            match claimed.and_then(|it| it.redeem(|| trees.found_council(&id, root.clone()))) {
+                Ok(founded) => founded,
+                Err(node) => return exists(node).await,
+            };
         if !founded {
             let why = "its node is in too many councils: start the tree on another node";
             return Err(SuperviseError::Bound(why.into()));

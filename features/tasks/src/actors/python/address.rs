@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::{CallError, Why};
+use mobula_node::extension::reaches_majority;
 use mobula_node::{ClusterTree, ClusterTreeError, Node, Standing, TreeLine, WeakNode};
 use mobula_resources::store::Secret;
 use serde::{Deserialize, Serialize};
@@ -85,7 +86,8 @@ impl Address {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
             let Some(node) = node.upgrade() else { return false };
-            let has_ended = self.has_ended_for_good(&node).await;
+            // A tree that has lost its quorum is not found until most nodes are back.
+            let has_ended = self.has_ended_for_good(&node).await && reaches_majority(&node).await;
             if has_ended && seemed_ended {
                 return true;
             }
