@@ -236,6 +236,10 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
         program.actors::<A>(&format!("keyed {}", A::NAME));
     }
 
+    fn has_made_copies(&self) -> bool {
+        self.share().unsettled_shards == 0
+    }
+
     async fn status(&self) -> KeyedStatus {
         self.share()
     }

@@ -191,6 +191,14 @@ pub trait Extension: Send + Sync + 'static {
     /// Called when another node has been declared dead or has left. This must not block.
     fn node_died(&self, _node: NodeId) {}
 
+    /// Whether other nodes have all the copies that this instance wants them to have. A simulation that fails one
+    /// node at a time waits for that.
+    ///
+    /// Unstable.
+    fn has_made_copies(&self) -> bool {
+        true
+    }
+
     /// Called when the node is being drained. The extension hands over everything that other nodes
     /// can continue, within `timeout`.
     fn drain(&self, _timeout: Duration) -> impl Future<Output = ()> + Send {

@@ -61,6 +61,11 @@ impl Extensions {
         futures::future::join_all(self.0.iter().map(|part| part.findings(running))).await.concat()
     }
 
+    #[cfg(feature = "simulation")]
+    pub(crate) fn have_made_copies(&self) -> bool {
+        self.0.iter().all(|part| part.has_made_copies())
+    }
+
     pub(super) fn timeline(&self) -> Vec<TimelineBar> {
         self.0.iter().flat_map(|part| part.timeline()).collect()
     }
@@ -147,6 +152,8 @@ trait Part: Send + Sync {
     fn findings<'a>(&'a self, running: &'a Description) -> BoxFuture<'a, Vec<Finding>>;
     fn report_metrics(&self);
     fn node_died(&self, node: NodeId);
+    #[cfg(feature = "simulation")]
+    fn has_made_copies(&self) -> bool;
     fn drain(&self, timeout: Duration) -> BoxFuture<'_, ()>;
     fn stop(&self) -> BoxFuture<'_, ()>;
 }
@@ -200,6 +207,11 @@ impl<S: Extension> Part for Running<S> {
 
     fn timeline(&self) -> Vec<TimelineBar> {
         self.extension.timeline()
+    }
+
+    #[cfg(feature = "simulation")]
+    fn has_made_copies(&self) -> bool {
+        self.started.initialized() && self.extension.has_made_copies()
     }
 
     fn query(&self, query: Bytes) -> BoxFuture<'_, Option<Bytes>> {

@@ -217,7 +217,7 @@ pub(super) fn knows(node: &Node, other: &Node) -> bool {
     node.statuses().iter().any(is_other)
 }
 
-fn cut_off(node: &Node, side: Option<&[Node]>) {
+pub(super) fn cut_off(node: &Node, side: Option<&[Node]>) {
     let kept = side.unwrap_or_default().iter().filter_map(Node::id).map(|id| id.key).collect();
     node.cluster().and_then(|cluster| cluster.peers.net(|net| net.admit_only(Some(kept))));
 }

@@ -108,6 +108,15 @@ impl Trees {
         }
     }
 
+    /// Whether each tree that this node stores has a root, and the roots here have councils without dead members.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn have_made_copies(&self) -> bool {
+        let councils = &self.councils;
+        let is_whole = |id: &CouncilId| councils.strength(id) == (councils.replicas(id), true);
+        !councils.occupied().iter().any(|id| self.is_between_roots(id))
+            && councils.ruled().iter().all(is_whole)
+    }
+
     /// Whether a tree is getting a new root, which may need the vote of this node, or may be this node.
     fn is_between_roots(&self, id: &CouncilId) -> bool {
         let Some(root) = self.root_of_council(id) else { return false };

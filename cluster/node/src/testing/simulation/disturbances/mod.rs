@@ -5,17 +5,20 @@
 //!
 //! Invariant **DB-1**: the faults follow from the seed alone, so leaving one out changes none of the others.
 
+mod one_at_a_time;
+
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::{OptionFuture, join, join_all, join3};
+use mobula_actors::id::NodeId;
 use mobula_decisions::machine::Rng;
 use mobula_net::{Effect, Identity};
 use tokio::time::sleep;
 
 use super::cluster::{SimulatedCluster, keys_of};
-use crate::testing::changes::knows;
+use crate::testing::changes::{cut_off, knows};
 use crate::testing::{PATIENCE, Program};
 use crate::{Node, NodeBuilder};
 
@@ -63,6 +66,13 @@ pub enum Disturbance {
     SlowLink,
     /// The wall clock of a node jumps by up to ten minutes, forward or back.
     ClockJump,
+    /// A node is killed, and one with a new key takes its address later, as on spot machines.
+    Replace,
+    /// A [visitor](NodeBuilder::visitor) joins, as the node of a script does, and is killed.
+    DeadVisitor,
+    /// A [late start](Self::LateStart) of the first node. With this kind, each node that is started gets all addresses
+    /// as its seeds, so the first one may begin a cluster of its own.
+    LoneSeed,
 }
 
 /// What the seed has decided about one fault.
@@ -95,11 +105,17 @@ struct Slot {
 struct Storm<'a> {
     cluster: &'a SimulatedCluster,
     slots: Vec<Slot>,
+    /// Whether a node is among its own seeds.
+    lists_all_seeds: bool,
+    is_one_at_a_time: bool,
+    /// The nodes and visitors that it has ended.
+    ended: RefCell<Vec<NodeId>>,
     has_settled: Cell<bool>,
 }
 
 impl Disturbance {
-    /// Every kind.
+    /// Every kind but [`Replace`](Self::Replace), [`DeadVisitor`](Self::DeadVisitor) and [`LoneSeed`](Self::LoneSeed).
+    /// This list does not grow, so that a seed keeps its faults.
     pub const ALL: &[Self] = &[
         Self::Kill,
         Self::Drain,
@@ -149,24 +165,15 @@ impl SimulatedCluster {
     }
 
     async fn run_storm(&self, kinds: &[Disturbance], time: Duration, deploy: Option<&Program>) {
-        self.check_undisturbed();
-        let slots = Vec::from_iter(self.nodes().into_iter().map(|node| self.slot_of(node)));
-        assert!(
-            !kinds.is_empty() && slots.len() > 1,
-            "`disturb` needs a kind of fault and two nodes"
-        );
-        let faults = self.draw_faults(time, kinds.len(), slots.len());
-        self.is_disturbed.store(true, Ordering::Relaxed);
-        let storm = Storm { cluster: self, slots, has_settled: Cell::new(false) };
+        let storm = Storm::begin(self, kinds);
+        let faults = self.draw_faults(time, kinds.len(), storm.slots.len());
         let faults = async {
             let faults = faults.iter().map(|fault| storm.inflict(kinds[fault.kind], fault));
             let deploy = OptionFuture::from(deploy.map(|program| storm.deploy(program, time)));
             join3(sleep(time), join_all(faults), deploy).await;
             storm.wait_until_whole(SETTLED_AFTER).await;
-            self.note("the cluster has settled");
-            storm.has_settled.set(true);
         };
-        join(faults, join_all(storm.slots.iter().map(|slot| storm.keep_filled(slot)))).await;
+        storm.restart_nodes_during(faults).await;
     }
 
     /// Returns the faults that this trial does not leave out (DB-1).
@@ -200,26 +207,67 @@ impl SimulatedCluster {
     }
 }
 
-impl Storm<'_> {
+impl<'a> Storm<'a> {
+    fn begin(cluster: &'a SimulatedCluster, kinds: &[Disturbance]) -> Self {
+        cluster.check_undisturbed();
+        let slots = Vec::from_iter(cluster.nodes().into_iter().map(|node| cluster.slot_of(node)));
+        assert!(
+            !kinds.is_empty() && slots.len() > 1,
+            "`disturb` needs a kind of fault and two nodes"
+        );
+        cluster.is_disturbed.store(true, Ordering::Relaxed);
+        Self {
+            cluster,
+            slots,
+            lists_all_seeds: kinds.contains(&Disturbance::LoneSeed),
+            is_one_at_a_time: false,
+            ended: RefCell::default(),
+            has_settled: Cell::new(false),
+        }
+    }
+
+    async fn restart_nodes_during(&self, faults: impl Future<Output = ()>) {
+        let faults = async {
+            faults.await;
+            self.cluster.note("the cluster has settled");
+            self.has_settled.set(true);
+        };
+        join(faults, join_all(self.slots.iter().map(|slot| self.keep_filled(slot)))).await;
+    }
+
     async fn inflict(&self, kind: Disturbance, fault: &Fault) {
         sleep(fault.start).await;
-        let (cluster, slot, length) = (self.cluster, &self.slots[fault.slot], fault.length);
-        let (Some(node), other) = (slot.node(), self.slots[fault.other_slot].node()) else {
+        let (slot, other_slot) = match kind {
+            Disturbance::LoneSeed => (0, fault.other_slot.max(1)),
+            _ => (fault.slot, fault.other_slot),
+        };
+        let (cluster, slot, length) = (self.cluster, &self.slots[slot], fault.length);
+        let (Some(node), other) = (slot.node(), self.slots[other_slot].node()) else {
             return;
         };
         let note = |what: String| cluster.note(format!("FAULT {} {what}", cluster.name_of(&node)));
         let alone = std::slice::from_ref(&node);
         match (kind, other) {
-            (Disturbance::Kill | Disturbance::Drain | Disturbance::LateStart, None) => {}
+            (Disturbance::Kill | Disturbance::Drain | Disturbance::Replace, None)
+            | (Disturbance::LateStart | Disturbance::LoneSeed, None) => {}
             (Disturbance::Kill, _) => {
                 note(format!("is killed, and restarted after {length:?}"));
                 self.vacate(slot, &node, length);
+            }
+            (Disturbance::Replace, _) => {
+                note(format!("is killed, and replaced after {length:?} by one with a new key"));
+                slot.identity.replace(Identity::generate());
+                self.vacate(slot, &node, length);
+            }
+            (Disturbance::DeadVisitor, _) => {
+                note(format!("gets a visitor, which is killed after {length:?}"));
+                self.visit(&node, length).await;
             }
             (Disturbance::Drain, _) => {
                 note(format!("is drained, and replaced {length:?} after it has stopped"));
                 self.drain(slot, &node, length).await;
             }
-            (Disturbance::LateStart, _) => {
+            (Disturbance::LateStart | Disturbance::LoneSeed, _) => {
                 note(format!("is killed, and restarted while it is cut off for {length:?}"));
                 let key = slot.identity.borrow().peer_key();
                 let _silence = cluster.cause([key], Effect::Silence);
@@ -233,7 +281,8 @@ impl Storm<'_> {
                 sleep(length).await;
             }
             (Disturbance::Partition, other) => {
-                let other = other.filter(|_| fault.strength < 0.3 && self.slots.len() > 2);
+                let may_be_two = self.slots.len() > 2 && !self.is_one_at_a_time;
+                let other = other.filter(|_| fault.strength < 0.3 && may_be_two);
                 let company =
                     other.as_ref().map(|it| format!(" together with {}", cluster.name_of(it)));
                 note(format!("is cut off for {length:?}{}", company.unwrap_or_default()));
@@ -265,6 +314,16 @@ impl Storm<'_> {
         }
     }
 
+    /// Runs a visitor on a machine of its own, which is none of the cluster's nodes.
+    async fn visit(&self, seed: &Node, time: Duration) {
+        let (host, builder) = (self.cluster.site.new_host(), self.cluster.member().visitor());
+        let start = host.runtime().spawn(builder.join(seed.addresses()).start());
+        if let (Ok(Ok(visitor)), ()) = join(start, sleep(time)).await {
+            cut_off(&visitor, None);
+            self.ended.borrow_mut().extend(visitor.id());
+        }
+    }
+
     /// Spreads the replacements over `time`. Each waits until the nodes of all slots know each other.
     async fn deploy(&self, program: &Program, time: Duration) {
         for slot in &self.slots {
@@ -293,6 +352,7 @@ impl Storm<'_> {
         if slot.holds(node) && self.cluster.nodes().len() > 1 {
             slot.node.take();
             slot.vacant_until.set(Instant::now() + time);
+            self.ended.borrow_mut().extend(node.id());
             self.cluster.end(node);
         }
     }
@@ -316,8 +376,9 @@ impl Storm<'_> {
     /// Starts a node, and runs its program once it has joined.
     async fn fill(&self, slot: &Slot) {
         let cluster = self.cluster;
-        let others = self.slots.iter().map(|it| &it.address).filter(|it| **it != slot.address);
-        let locate = |node: NodeBuilder| node.listen(&slot.address).join(others);
+        let addresses = self.slots.iter().map(|it| &it.address);
+        let seeds = addresses.filter(|it| self.lists_all_seeds || **it != slot.address);
+        let locate = |node: NodeBuilder| node.listen(&slot.address).join(seeds);
         let (identity, program) = (slot.identity.borrow().clone(), slot.program.borrow().clone());
         let is_late = Instant::now() < slot.late_until.get();
         slot.is_ready.set(false);
@@ -370,7 +431,8 @@ impl Storm<'_> {
         let is_ready = |slot: &Slot| slot.node().is_some() && slot.is_ready.get();
         let unready = "a node or its program does not start, or keeps ending";
         let unready = (!self.slots.iter().all(is_ready)).then(|| unready.into());
-        nodes.iter().find_map(stranger_of).or(unready)
+        let problem = nodes.iter().find_map(stranger_of).or(unready);
+        problem.or_else(|| self.is_one_at_a_time.then(|| self.missing_copies()).flatten())
     }
 }
 
