@@ -7,9 +7,10 @@ use std::time::Duration;
 use mobula::actors::id::NodeId;
 use mobula::cluster::Singleton;
 use mobula::prelude::*;
-use mobula::testing::{Disturbance, Program, SimulatedCluster, Simulation};
+use mobula::testing::{Disturbance, SimulatedCluster, Simulation};
 use tokio::time::sleep;
 
+use crate::ledger::{Books, Ledger, Losses};
 use crate::{MILD, add_nodes};
 
 /// The publisher of a message, and its number there.
@@ -47,9 +48,10 @@ fn a_subscriber_misses_nothing_if_no_node_is_lost() {
 }
 
 async fn disturb(cluster: &SimulatedCluster, kinds: &[Disturbance]) {
-    let program = Program::new(|node| node).then(move_in);
+    let program = Books::USUAL.program(|node| node).then(move_in);
     add_nodes(cluster, 3 + cluster.random_below(3) as usize, &program).await;
-    cluster.disturb(kinds, Duration::from_secs(25)).await;
+    let faults = cluster.disturb(kinds, Duration::from_secs(25));
+    Ledger::open(cluster, Books::USUAL).await.audit(Losses::under(kinds), faults).await;
     let before = RECEIVED.lock().unwrap().len();
     sleep(Duration::from_secs(5)).await;
 

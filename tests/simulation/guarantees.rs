@@ -6,11 +6,13 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use mobula::actors::OnPartition;
 use mobula::prelude::*;
 use mobula::testing::{Disturbance, Program, SimulatedCluster, Simulation, eventually};
 use tokio::runtime::{self, Handle};
 use tokio::time::{sleep, timeout};
 
+use crate::ledger::{Books, Ledger, Losses};
 use crate::{MILD, add_nodes};
 
 const KEYS: u64 = 3;
@@ -87,13 +89,14 @@ fn each_key_has_one_actor_again_after_all_faults() {
 fn a_deploy_and_a_rollback_reach_every_node_under_all_faults() {
     Simulation::new().seeds(0..2).repeat_first(0).run(async |cluster| {
         let version = |label: &'static str| {
-            Program::new(move |node| node.host_keyed::<Tickets>().label(label))
+            Subject::Keys.books().program(move |node| node.host_keyed::<Tickets>().label(label))
         };
         add_nodes(cluster, 3, &version("old")).await;
+        let ledger = Ledger::open(cluster, Subject::Keys.books()).await;
         for label in ["new", "old"] {
-            cluster
-                .disturb_deploy(Disturbance::ALL, Duration::from_secs(10), &version(label))
-                .await;
+            let (time, program) = (Duration::from_secs(10), version(label));
+            let deploy = cluster.disturb_deploy(Disturbance::ALL, time, &program);
+            ledger.audit(Losses::Reported, deploy).await;
             assert!(
                 cluster.nodes().iter().all(|node| node.members()[0].labels.contains(&label.into()))
             );
@@ -133,9 +136,12 @@ fn a_root_goes_on_after_one_member_of_its_council_has_left_and_the_other_has_die
     Simulation::new().seeds(0..2).repeat_first(0).run(async |cluster| {
         let nodes = add_nodes(cluster, 3, &Subject::Singleton.program()).await;
         sleep(TIME_FOR_COPIES).await;
-        cluster.pause(&nodes[2]);
-        cluster.drain(&nodes[1]).await;
-        cluster.kill(&nodes[2]);
+        let faults = async {
+            cluster.pause(&nodes[2]);
+            cluster.drain(&nodes[1]).await;
+            cluster.kill(&nodes[2]);
+        };
+        Ledger::open(cluster, Books::Tree).await.audit(Losses::None, faults).await;
         all_nodes_reach_one_actor(cluster, Subject::Singleton).await;
     });
 }
@@ -147,21 +153,33 @@ fn a_root_that_loses_most_of_its_council_goes_on_only_when_most_nodes_answer() {
         let nodes = add_nodes(cluster, 3, &program).await;
         sleep(TIME_FOR_COPIES).await;
         let tickets = Subject::Singleton.find(&nodes[0], 0).await.unwrap();
-        cluster.kill(&nodes[1]);
-        cluster.kill(&nodes[2]);
-        assert!(tickets.take().timeout(Duration::from_secs(20)).await.is_err());
-        add_nodes(cluster, 2, &program).await;
+        let faults = async {
+            cluster.kill(&nodes[1]);
+            cluster.kill(&nodes[2]);
+            assert!(tickets.take().timeout(Duration::from_secs(20)).await.is_err());
+            add_nodes(cluster, 2, &program).await;
+        };
+        Ledger::open(cluster, Books::Tree).await.audit(Losses::None, faults).await;
         all_nodes_reach_one_actor(cluster, Subject::Singleton).await;
     });
 }
 
 impl Subject {
+    fn books(self) -> Books {
+        match self {
+            Self::Singleton => Books::Tree,
+            Self::Keys => Books::Keys(OnPartition::Restart),
+        }
+    }
+
     fn program(self) -> Program {
         let tree = Supervisor::spec(Strategy::OneForOne).named("office").on_cluster();
         match self {
-            Self::Singleton => Program::new(|node| node.host::<Tickets>())
+            Self::Singleton => self
+                .books()
+                .program(|node| node.host::<Tickets>())
                 .with_tree(tree.child("tickets", Tickets::spec(String::new()).anywhere())),
-            Self::Keys => Program::new(|node| node.host_keyed::<Tickets>()),
+            Self::Keys => self.books().program(|node| node.host_keyed::<Tickets>()),
         }
     }
 
@@ -180,8 +198,9 @@ async fn disturb_under_load(cluster: &SimulatedCluster, subject: Subject, kinds:
     add_nodes(cluster, 3 + cluster.random_below(3) as usize, &subject.program()).await;
     sleep(TIME_FOR_COPIES).await;
     let (is_over, bursts) = (Cell::new(false), Cell::new(0));
+    let ledger = Ledger::open(cluster, subject.books()).await;
     let faults = async {
-        cluster.disturb(kinds, Duration::from_secs(25)).await;
+        ledger.audit(Losses::under(kinds), cluster.disturb(kinds, Duration::from_secs(25))).await;
         is_over.set(true);
     };
     let send_to = async |key: u64| {

@@ -6,17 +6,23 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
+use mobula::actors::OnPartition;
 use mobula::prelude::*;
 use mobula::testing::{PATIENCE, Program, SimulatedCluster, Simulation, eventually};
 use tokio::time::sleep;
 
-use crate::add_nodes;
+use crate::ledger::{Books, Ledger, Losses};
+use crate::{add_nodes, with_drains_within};
 
 const KEYS: u64 = 24;
 const CHILDREN: [&str; 4] = ["a", "b", "c", "d"];
 const CHANGES: u64 = 4;
 /// No node is declared dead after such a silence.
 const STALL_MS_MAX: u64 = 3_400;
+/// The longest drain while one node after the other is slow.
+const SLOW_DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
+/// The same while they are silent for seconds.
+const STALLED_DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Nothing waits for a checkpoint of this actor, so only a clean handover keeps its entries.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -42,13 +48,16 @@ impl Log {
 #[test]
 fn keys_lose_no_answered_call_when_joins_and_drains_overlap() {
     Simulation::new().seeds(0..4).repeat_first(0).run(async |cluster| {
-        let program = Program::new(|node| node.host_keyed::<Log>());
+        let books = Books::Keys(OnPartition::Restart);
+        let program = books.program(|node| node.host_keyed::<Log>());
         let client = cluster.add(&Program::new(|node| node)).await;
         let hosts = add_nodes(cluster, 2, &program).await;
         let is_over = Cell::new(false);
+        let ledger = Ledger::open(cluster, books).await;
         let changes = async {
+            let replace = replace_quickly(cluster, hosts[1..].to_vec(), &program);
             tokio::select! {
-                () = replace_quickly(cluster, hosts[1..].to_vec(), &program) => is_over.set(true),
+                () = with_drains_within(cluster, SLOW_DRAIN_TIME_MAX, replace) => is_over.set(true),
                 () = slow_one_node_at_a_time(cluster) => {}
             }
         };
@@ -63,7 +72,7 @@ fn keys_lose_no_answered_call_when_joins_and_drains_overlap() {
             let entries = log.entries().timeout(PATIENCE).await.unwrap();
             assert_eq!(entries, Vec::from_iter(0..count), "key {key}");
         };
-        join(changes, join_all((0..KEYS).map(&write))).await;
+        join(ledger.audit(Losses::None, changes), join_all((0..KEYS).map(&write))).await;
     });
 }
 
@@ -74,7 +83,7 @@ fn children_lose_no_message_when_nodes_stall_during_drains() {
         let tree = Supervisor::spec(Strategy::OneForOne).named("logs").on_cluster();
         let child = || Log::spec(String::new()).anywhere();
         let tree = CHILDREN.iter().fold(tree, |tree, id| tree.child(*id, child()));
-        let program = Program::new(|node| node.host::<Log>()).with_tree(tree);
+        let program = Books::Tree.program(|node| node.host::<Log>()).with_tree(tree);
         let hosts = add_nodes(cluster, 3 + cluster.random_below(2) as usize, &program).await;
         let client = cluster.add(&Program::new(|node| node)).await;
         let mut logs = Vec::<ActorRef<LogMsg>>::new();
@@ -82,9 +91,11 @@ fn children_lose_no_message_when_nodes_stall_during_drains() {
             logs.push(client.cluster_tree("logs").child(id).await.unwrap().unwrap());
         }
         let is_over = Cell::new(false);
+        let ledger = Ledger::open(cluster, Books::Tree).await;
         let changes = async {
+            let replace = replace_oldest(cluster, hosts, &program);
             tokio::select! {
-                () = replace_oldest(cluster, hosts, &program) => is_over.set(true),
+                () = with_drains_within(cluster, STALLED_DRAIN_TIME_MAX, replace) => is_over.set(true),
                 () = stall_one_node_at_a_time(cluster) => {}
             }
         };
@@ -101,7 +112,7 @@ fn children_lose_no_message_when_nodes_stall_during_drains() {
             }
             assert_eq!(log.entries().timeout(PATIENCE).await.unwrap(), Vec::from_iter(0..count));
         };
-        join(changes, join_all(logs.iter().map(&write))).await;
+        join(ledger.audit(Losses::None, changes), join_all(logs.iter().map(&write))).await;
     });
 }
 

@@ -12,6 +12,7 @@ use mobula_node::roles::{Duty, Role, RoleError, Roles};
 use mobula_node::{Member, WeakNode, extension};
 use tokio::time::{sleep, timeout};
 
+use crate::ledger::{Books, Ledger, Losses};
 use crate::{MILD, add_nodes};
 
 const NAME: &str = "tally";
@@ -69,6 +70,10 @@ fn probe(node: &Node) -> Arc<Probe> {
 
 fn keeper() -> Program {
     Program::new(|node| node.label(LABEL).with(Roles::<Tally>::default()))
+}
+
+fn keeper_with_accounts() -> Program {
+    Books::USUAL.program(|node| node.label(LABEL).with(Roles::<Tally>::default()))
 }
 
 fn full_keeper() -> Program {
@@ -210,8 +215,9 @@ fn no_confirmed_change_is_lost_when_nodes_die_in_the_middle_of_changes() {
 #[test]
 fn locks_exclude_each_other_on_a_poor_network() {
     simulate(2, async |cluster| {
-        let nodes = add_nodes(cluster, 4, &keeper()).await;
+        let nodes = add_nodes(cluster, 4, &keeper_with_accounts()).await;
         found(&nodes[0]).await;
+        let ledger = Ledger::open(cluster, Books::USUAL).await;
         let (total, is_over) = (Cell::new(0), Cell::new(false));
         let write = async |node| {
             while !is_over.get() {
@@ -220,7 +226,7 @@ fn locks_exclude_each_other_on_a_poor_network() {
             }
         };
         let disturb = async {
-            cluster.disturb(MILD, Duration::from_secs(30)).await;
+            ledger.audit(Losses::None, cluster.disturb(MILD, Duration::from_secs(30))).await;
             is_over.set(true);
         };
         join(disturb, join_all(nodes.iter().map(&write))).await;
@@ -231,10 +237,11 @@ fn locks_exclude_each_other_on_a_poor_network() {
 #[test]
 fn after_any_faults_a_role_has_one_holder_or_no_copy() {
     simulate(4, async |cluster| {
-        let nodes = add_nodes(cluster, 4, &keeper()).await;
+        let nodes = add_nodes(cluster, 4, &keeper_with_accounts()).await;
         found(&nodes[0]).await;
         drop(nodes);
-        cluster.disturb(Disturbance::ALL, Duration::from_secs(40)).await;
+        let faults = cluster.disturb(Disturbance::ALL, Duration::from_secs(40));
+        Ledger::open(cluster, Books::USUAL).await.audit(Losses::Reported, faults).await;
         match timeout(PROMPTLY, increment(&cluster.any_node())).await.unwrap() {
             Ok(count) => settles_at(cluster, count).await,
             Err(_) => assert_eq!(counts(&cluster.nodes()), [0; 0]),

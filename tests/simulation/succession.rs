@@ -190,6 +190,25 @@ fn a_rolling_replacement_lets_no_call_fail_and_waits_for_no_timer() {
     });
 }
 
+/// LV-2. The news that the tree is released waits until a slow node has confirmed the end of another tree.
+#[test]
+fn a_root_leaves_only_when_its_slow_successor_has_the_tree() {
+    Simulation::new().seeds(0..4).repeat_first(0).run(async |cluster| {
+        let mut others = add_nodes(cluster, 5, &Program::new(|node| node.host::<Counter>())).await;
+        let root = others.remove(0);
+        root.supervise(tree_of(2)).await.unwrap();
+        let ending = root.supervise(tree_of(0).named("ending")).await.unwrap();
+        sleep(Duration::from_secs(2)).await;
+        root.drain(PATIENCE).await;
+
+        others.sort_by_key(Node::id);
+        let _slow = cluster.slow_down(&others[..1], 2 * PROMPTLY);
+        ending.stop(PATIENCE).await;
+        cluster.drain(&root).await;
+        assert!(others[0].tree("counters").await.is_some(), "the successor lacks the tree");
+    });
+}
+
 /// LV-1.
 #[test]
 fn a_tree_outlives_all_its_nodes_but_one_leaving_at_once() {

@@ -1,0 +1,92 @@
+//! Decides whether the loss of an answered entry was reported.
+//!
+//! An error counts only if it names the tree or the kind, describes the sort of loss that has happened, and was logged
+//! at the time of that loss. So a report that an account starts empty does not excuse one that lacks its last entries.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::logs::Line;
+use super::{Booking, Call, Entry, Place, TREE};
+
+/// How long after the first call to an empty account its node may report the loss.
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(10);
+
+const KEYS_START_EMPTY: &str = "start with empty state";
+const TREE_IS_LOST: &str = "lost its state";
+const TREE_IS_DUPLICATE: &str = "an older tree of this name";
+const NODE_IS_FENCED: &str = "other nodes declared this node dead";
+
+/// All that a run has recorded.
+pub(super) struct History<'a> {
+    pub(super) calls: &'a [Call],
+    pub(super) bookings: &'a BTreeMap<Entry, Booking>,
+    pub(super) logs: &'a [Line],
+    pub(super) keys_wait: bool,
+}
+
+impl History<'_> {
+    /// Whether an account that now begins with the entry `origin` may lack the entry `lost`.
+    pub(super) fn explains_loss(&self, lost: Entry, origin: Entry) -> bool {
+        let booking = self.bookings[&lost];
+        if booking.origin != origin {
+            let mut origins = [booking.origin, origin];
+            origins.sort_by_key(|entry| self.bookings[entry].time);
+            if self.explains_empty_start(origins[0], origins[1])
+                || !self.share_a_witness(lost, origin)
+            {
+                return true;
+            }
+        }
+        match self.call(lost).place {
+            Place::Key(_) => !self.keys_wait && self.was_on_losing_side(lost),
+            Place::Child(_) => self.tree_reports(TREE_IS_LOST).any(|it| it.time >= booking.time),
+        }
+    }
+
+    /// Whether it was reported that the entry `later` has met an empty account, although `earlier` was booked.
+    fn explains_empty_start(&self, earlier: Entry, later: Entry) -> bool {
+        let (since, start) = (self.bookings[&earlier].time, self.bookings[&later]);
+        let is_in_time = |line: &Line| {
+            let is_related = line.time >= since || line.machine == Some(start.machine);
+            is_related && line.time <= start.time + REPORT_DELAY_MAX
+        };
+        match self.call(later).place {
+            Place::Key(_) => self.key_reports().any(is_in_time),
+            Place::Child(_) => {
+                self.tree_reports(TREE_IS_LOST).any(is_in_time)
+                    || self.tree_reports(TREE_IS_DUPLICATE).any(|it| it.time >= start.time)
+            }
+        }
+    }
+
+    /// If all nodes have ended between two calls, none is left that could report a loss.
+    fn share_a_witness(&self, one: Entry, other: Entry) -> bool {
+        self.call(one).witnesses.iter().any(|node| self.call(other).witnesses.contains(node))
+    }
+
+    /// Without `Wait`, both sides of a partition serve all keys, and the side that is fenced loses its changes. One that
+    /// is killed first has reported that it is cut off.
+    fn was_on_losing_side(&self, lost: Entry) -> bool {
+        let Booking { time, machine, .. } = self.bookings[&lost];
+        self.call(lost).was_split
+            && (self.reports(NODE_IS_FENCED).any(|it| it.time >= time)
+                || self.key_reports().any(|it| it.machine == Some(machine)))
+    }
+
+    fn key_reports(&self) -> impl Iterator<Item = &Line> {
+        self.reports(KEYS_START_EMPTY).filter(|it| it.text.contains("kind=\"test.account\""))
+    }
+
+    fn tree_reports(&self, words: &'static str) -> impl Iterator<Item = &Line> {
+        self.reports(words).filter(|it| it.text.contains(&format!("tree={TREE:?}")))
+    }
+
+    fn reports(&self, words: &'static str) -> impl Iterator<Item = &Line> {
+        self.logs.iter().filter(move |line| line.text.contains(words))
+    }
+
+    fn call(&self, entry: Entry) -> &Call {
+        &self.calls[entry as usize]
+    }
+}
