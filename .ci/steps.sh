@@ -106,6 +106,33 @@ simulation() {
     cargo clippy --locked -p mobula --no-default-features --example simulate -- -D warnings
 }
 
+# Runs the simulated tests with new seeds, a batch at a time, until MOBULA_SEED_MINUTES have passed after the build.
+# The first seed is MOBULA_FIRST_SEED, or else the Unix time, so that each night has other seeds.
+new_seeds() {
+    local first=${MOBULA_FIRST_SEED:-$(date +%s)} batch=20
+    local test=(cargo test --locked --release --config=profile.release.codegen-units=16 -p mobula -p mobula-serve
+        -p mobula-durable "--features=mobula/keyed,mobula/simulation,mobula-serve/simulation,mobula-durable/simulation")
+    # The tests that are left out expect certain seeds, or a failure.
+    local own=(--test=simulation -- --skip=runs:: --skip=is_really_cut_off)
+    local others=(--test=cluster --test=serve --test=durable -- simulated::)
+    "${test[@]}" --no-run --test=simulation "${others[@]}"
+    local next=$first end=$((SECONDS + 60 * ${MOBULA_SEED_MINUTES:-20}))
+    while ((next == first || SECONDS < end)); do
+        with_seeds "$next..$((next + batch))" "${test[@]}" --quiet "${own[@]}"
+        with_seeds "$next..$((next + batch))" "${test[@]}" --quiet "${others[@]}"
+        next=$((next + batch))
+    done
+    echo "each test has passed the $((next - first)) seeds $first..$next"
+}
+
+with_seeds() {
+    if ! MOBULA_SEEDS=$1 "${@:2}"; then
+        echo "To repeat this, run the following. A failure above names the one seed that it needs."
+        echo "MOBULA_SEEDS=$*"
+        return 1
+    fi
+}
+
 # Every interleaving of the lock-free code, within bounds that a shared runner can afford.
 loom() {
     RUSTFLAGS="--cfg mobula_loom" LOOM_MAX_PREEMPTIONS=2 LOOM_MAX_BRANCHES=10000 \

@@ -62,6 +62,7 @@ jobs:
       - run: RAY_SOURCE=$PWD/target/ray .ci/run "$PART"
         env:
           PART: ${{ matrix.part }}
+          MOBULA_SEED_MINUTES: 120
       # The cache keeps only what Cargo needs of a folder, which would leave broken environments behind.
       - name: Remove all but the builds
         if: always()

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Plants bugs in a copy of the workspace, one at a time, and checks whether the tests find them.
 
-    python3 tests/mutants/check.py supervision|simulation|nodes [name ...]
+    python3 tests/mutants/check.py supervision|simulation|nodes|usual_seeds [name ...]
     python3 tests/mutants/check.py --fit
 
 Prints one line per bug, and exits with 1 if the tests miss one. It is an error (2) if a bug no
@@ -26,7 +26,7 @@ from types import ModuleType
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 # The modules beside this one that list bugs and the tests that should find them.
-SUITES = ("supervision", "simulation", "nodes")
+SUITES = ("supervision", "simulation", "nodes", "usual_seeds")
 
 # Each bug is compiled and run only once.
 FAST_BUILD = {"CARGO_INCREMENTAL": "1", "CARGO_PROFILE_TEST_DEBUG": "0",
@@ -35,9 +35,12 @@ FAST_BUILD = {"CARGO_INCREMENTAL": "1", "CARGO_PROFILE_TEST_DEBUG": "0",
 SEEDS_PER_RUN = 50
 
 
-def cargo_test(copy: Path, suite: ModuleType, *more: str, seed: int = 1) -> subprocess.Popen[str]:
-    environment = {**os.environ, "CARGO_TARGET_DIR": str(TARGET), **FAST_BUILD,
-                   "MOBULA_SIM_SEED": str(seed), "MOBULA_SEEDS": f"{seed}..{seed + SEEDS_PER_RUN}"}
+def cargo_test(copy: Path, suite: ModuleType, *more: str, seed: int | None = None) -> subprocess.Popen[str]:
+    """Starts the tests with the seeds from `seed` on, or else with their own."""
+    environment = {**os.environ, "CARGO_TARGET_DIR": str(TARGET), **FAST_BUILD}
+    environment.pop("MOBULA_SEEDS", None)
+    if seed is not None:
+        environment.update(MOBULA_SIM_SEED=str(seed), MOBULA_SEEDS=f"{seed}..{seed + SEEDS_PER_RUN}")
     command = [os.environ.get("CARGO", "cargo"), "test", "--offline", *more, *suite.TESTS]
     return subprocess.Popen(command, cwd=copy, env=environment, text=True, start_new_session=True,
                             stderr=subprocess.STDOUT, stdout=subprocess.PIPE)
@@ -52,8 +55,9 @@ def first_failure(copy: Path, suite: ModuleType) -> str | None:
     return next(filter(None, (failure(copy, suite, seed) for seed in suite.FIRST_SEEDS)), None)
 
 
-def failure(copy: Path, suite: ModuleType, seed: int) -> str | None:
+def failure(copy: Path, suite: ModuleType, seed: int | None) -> str | None:
     """Runs the tests once and describes the first failure; None if all pass."""
+    seeds = "with the usual seeds" if seed is None else f"from seed {seed}"
     with cargo_test(copy, suite, seed=seed) as run:
         assert run.stdout is not None
         timeout = threading.Timer(suite.SECONDS_MAX, kill, [run])
@@ -62,14 +66,14 @@ def failure(copy: Path, suite: ModuleType, seed: int) -> str | None:
             for line in run.stdout:
                 # A bug that fails one test often makes a later one hang.
                 if failed := re.match(r"test (\S+) .*FAILED$", line):
-                    return f"{failed[1]}, from seed {seed}"
+                    return f"{failed[1]}, {seeds}"
             status = run.wait()
         finally:
             timeout.cancel()
             kill(run)
     if status == -signal.SIGKILL:
         return "a timeout of the tests"
-    return f"a crash of the tests, from seed {seed}" if status else None
+    return f"a crash of the tests, {seeds}" if status else None
 
 
 def kill(run: subprocess.Popen[str]) -> None:
