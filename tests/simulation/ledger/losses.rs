@@ -13,6 +13,7 @@ use super::{Booking, Call, Entry, Place, TREE};
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(10);
 
 const KEYS_START_EMPTY: &str = "start with empty state";
+const KEY_IS_DUPLICATE: &str = "the last checkpoint of a key is lost";
 const TREE_IS_LOST: &str = "lost its state";
 const TREE_IS_DUPLICATE: &str = "an older tree of this name";
 const NODE_IS_FENCED: &str = "other nodes declared this node dead";
@@ -26,15 +27,13 @@ pub(super) struct History<'a> {
 }
 
 impl History<'_> {
-    /// Whether an account that now begins with the entry `origin` may lack the entry `lost`.
-    pub(super) fn explains_loss(&self, lost: Entry, origin: Entry) -> bool {
+    /// Whether an account that has the entries `kept` may lack the entry `lost`.
+    pub(super) fn explains_loss(&self, lost: Entry, kept: &[Entry]) -> bool {
         let booking = self.bookings[&lost];
-        if booking.origin != origin {
-            let mut origins = [booking.origin, origin];
+        if booking.origin != kept[0] {
+            let mut origins = [booking.origin, kept[0]];
             origins.sort_by_key(|entry| self.bookings[entry].time);
-            if self.explains_empty_start(origins[0], origins[1])
-                || !self.share_a_witness(lost, origin)
-            {
+            if self.explains_empty_start(origins[0], origins[1]) || !self.has_witness(lost, kept) {
                 return true;
             }
         }
@@ -52,7 +51,13 @@ impl History<'_> {
             is_related && line.time <= start.time + REPORT_DELAY_MAX
         };
         match self.call(later).place {
-            Place::Key(_) => self.key_reports().any(is_in_time),
+            Place::Key(key) => {
+                // Without `Wait`, a host that has begun alone finds out when it meets the others.
+                let names_key = |line: &Line| line.text.contains(&format!("key=\"{key}\""));
+                let mut conflicts = self.reports(KEY_IS_DUPLICATE).filter(|it| names_key(it));
+                self.key_reports().any(is_in_time)
+                    || (!self.keys_wait && conflicts.any(|it| it.time >= start.time))
+            }
             Place::Child(_) => {
                 self.tree_reports(TREE_IS_LOST).any(is_in_time)
                     || self.tree_reports(TREE_IS_DUPLICATE).any(|it| it.time >= start.time)
@@ -60,9 +65,12 @@ impl History<'_> {
         }
     }
 
-    /// If all nodes have ended between two calls, none is left that could report a loss.
-    fn share_a_witness(&self, one: Entry, other: Entry) -> bool {
-        self.call(one).witnesses.iter().any(|node| self.call(other).witnesses.contains(node))
+    /// Whether a node that has seen the lost entry has also seen a later one. If all have ended or were fenced before that,
+    /// none could report the loss.
+    fn has_witness(&self, lost: Entry, kept: &[Entry]) -> bool {
+        let later = kept.iter().filter(|entry| **entry > lost);
+        let mut witnesses = later.flat_map(|entry| &self.call(*entry).witnesses);
+        witnesses.any(|node| self.call(lost).witnesses.contains(node))
     }
 
     /// Without `Wait`, both sides of a partition serve all keys, and the side that is fenced loses its changes. One that

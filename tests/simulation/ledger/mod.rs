@@ -69,9 +69,9 @@ enum Place {
 struct Call {
     place: Place,
     outcome: Outcome,
-    /// The nodes that have run from its start to its end.
+    /// The nodes that have run, on the side of the caller, from its start to its end.
     witnesses: Vec<NodeId>,
-    /// Whether a running node took another one for dead when the call ended.
+    /// Whether a running node did not know another one, or took it for dead, when the call ended.
     was_split: bool,
 }
 
@@ -217,26 +217,28 @@ impl<'a> Ledger<'a> {
     async fn book(&self, node: &Node, place: Place) -> Result<Vec<Entry>, String> {
         let account = find(node, place).await.ok_or_else(|| format!("{place:?} is not found"))?;
         let entry = Entry::try_from(self.calls.borrow().len()).unwrap();
-        let (outcome, witnesses) = (Outcome::Unknown, self.running_nodes());
+        let (outcome, witnesses) = (Outcome::Unknown, self.side_of(node));
         self.calls.borrow_mut().push(Call { place, outcome, witnesses, was_split: false });
         let answer = account.book(entry).timeout(DEADLINE).await;
         tracing::debug!(?place, entry, entries = ?answer.as_ref().map(Vec::len), "booked");
 
-        let (call, running) = (&mut self.calls.borrow_mut()[entry as usize], self.running_nodes());
+        let (call, side) = (&mut self.calls.borrow_mut()[entry as usize], self.side_of(node));
         call.outcome = match answer {
             Ok(_) => Outcome::Answered,
             Err(CallError::Rejected(_)) => Outcome::Rejected,
             Err(_) => Outcome::Unknown,
         };
-        call.witnesses.retain(|node| running.contains(node));
-        let mut members = self.cluster.nodes().into_iter().flat_map(|node| node.members());
-        call.was_split =
-            members.any(|it| it.standing == Standing::Gone && running.contains(&it.node));
+        call.witnesses.retain(|node| side.contains(node));
+        let nodes = self.cluster.nodes();
+        call.was_split = nodes.iter().any(|node| self.side_of(node).len() < nodes.len());
         answer.map_err(|error| format!("{place:?}: {error}"))
     }
 
-    fn running_nodes(&self) -> Vec<NodeId> {
-        self.cluster.nodes().iter().filter_map(Node::id).collect()
+    /// Returns the running nodes that `node` takes for living members.
+    fn side_of(&self, node: &Node) -> Vec<NodeId> {
+        let running = Vec::from_iter(self.cluster.nodes().iter().filter_map(Node::id));
+        let living = node.members().into_iter().filter(|it| it.standing != Standing::Gone);
+        living.map(|it| it.node).filter(|id| running.contains(id)).collect()
     }
 
     fn check(&self, place: Place, entries: &[Entry], losses: Losses) {
@@ -258,7 +260,7 @@ impl<'a> Ledger<'a> {
             let keys_wait = self.books.on_partition() == Some(OnPartition::Wait);
             let history =
                 losses::History { calls: &calls, bookings: &bookings, logs: &logs, keys_wait };
-            lost.retain(|entry| !history.explains_loss(*entry, entries[0]));
+            lost.retain(|entry| !history.explains_loss(*entry, entries));
         }
         if let Some(first) = lost.first() {
             let age = bookings[first].time.elapsed();
