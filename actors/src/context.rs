@@ -39,7 +39,7 @@ use crate::messages::delivery::LocalSend;
 
 use crate::observe::{IS_OBSERVED, Origin};
 use crate::reference::{ActorRef, Route};
-use crate::runtime::background::SpawnBoxed;
+use crate::runtime::background::{SpawnBoxed, spawn_beside_actor};
 use crate::runtime::departure::Departing;
 
 /// The number of messages from timers and pipes that may exceed the capacity of a mailbox.
@@ -218,7 +218,7 @@ impl<A: Actor> Context<A> {
         &mut self,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> AbortHandle {
-        let task = self.engine().runtime().spawn_boxed(task);
+        let task = spawn_beside_actor(self.engine().runtime(), Box::pin(task));
         self.cold().keep(task)
     }
 

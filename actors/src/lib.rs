@@ -101,6 +101,8 @@ pub use reference::ActorRef;
 pub use retry::Retry;
 pub use runtime::background::SpawnBoxed;
 #[doc(hidden)]
+pub use runtime::background::is_in_actor;
+#[doc(hidden)]
 pub use runtime::departure::Departure;
 #[doc(hidden)]
 pub use runtime::panics::describe_panic;

@@ -39,7 +39,7 @@ pub(crate) struct ChildEntry {
     pub(crate) handle: Option<Arc<dyn Child>>,
     /// How the last run, or the last attempt to start, ended.
     pub(crate) last_exit: Option<Box<Exit>>,
-    watch: Arc<ChildWatch>,
+    pub(crate) watch: Arc<ChildWatch>,
     /// Boxed, since few children are starting or stopping at any time.
     pub(crate) start: Option<Box<Starting>>,
     stop: Option<Box<Stopping>>,

@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use mobula_actors::ActorRef;
 use mobula_actors::carrier::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
@@ -27,6 +28,8 @@ pub struct Directory {
     pub(crate) pauses: Pauses,
     /// The supervisors that are being drained, by their paths, and when their time is up.
     pub(crate) drains: Mutex<Vec<(String, Instant)>>,
+    /// The id, the kind and the checkpoint of each child when the root ended after too many restarts.
+    pub(crate) last_checkpoints: Mutex<Vec<(String, &'static str, Bytes)>>,
     /// Set if the tree outlives its node.
     pub(crate) replication: OnceLock<Box<dyn Replication>>,
 }

@@ -71,6 +71,9 @@ impl Supervisor {
                     if exit.is_abnormal() {
                         self.report_giving_up(&exit, None);
                     }
+                    if exit == Exit::MaxIntensity && self.args.path.is_empty() {
+                        self.leave_checkpoints();
+                    }
                     self.exit = Some(exit);
                 }
                 Decision::Pause(length) => self.pause(length),

@@ -1,11 +1,13 @@
 //! What a supervisor does when its children have ended too often.
 //!
 //! Most supervisors end, and leave the failure to their parent. The root of a tree on the cluster has no
-//! parent, and holds the only checkpoints of its children. It reports the same end, but only pauses (S-10).
+//! parent, and holds the only checkpoints of its children. It reports the same end, but only pauses (S-10). So does
+//! the supervisor of a single actor, unless its program has stated a limit.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use mobula_actors::Exit;
 use mobula_actors::observe::Counter;
 use tokio::sync::Notify;
@@ -49,6 +51,12 @@ impl SupervisorSpec {
         self.has_pauses = true;
         self
     }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_pauses(&self) -> bool {
+        self.has_pauses
+    }
 }
 
 impl Tree {
@@ -57,6 +65,14 @@ impl Tree {
     #[doc(hidden)]
     pub async fn end_pause(&self) -> bool {
         self.ask(Msg::EndPause).await.unwrap_or(false)
+    }
+
+    /// Returns the id, the kind and the checkpoint of each child, once the root has ended after too many restarts.
+    /// Internal: no promise of stability.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_last_checkpoints(&self) -> Vec<(String, &'static str, Bytes)> {
+        std::mem::take(&mut self.directory.last_checkpoints.lock())
     }
 
     /// Returns `true` once after [`wait`](Self::wait) has reported a pause, for a program that starts the
@@ -84,6 +100,14 @@ impl Supervisor {
             "a supervisor gives up, and has stopped its children: {exit}{cause}{next}"
         );
         self.args.emit(|| Event::GaveUp { id: supervisor.into(), exit: exit.clone() });
+    }
+
+    /// Leaves the checkpoints of the children to the handles of the tree.
+    pub(crate) fn leave_checkpoints(&self) {
+        let last = self.entries.values().filter_map(|entry| {
+            Some((entry.id.to_string(), entry.profile.kind, entry.watch.newest()?))
+        });
+        *self.args.directory.last_checkpoints.lock() = last.collect();
     }
 
     pub(crate) fn pause(&mut self, length: Duration) {

@@ -147,6 +147,10 @@ impl ChildWatch {
         checkpoints.newest()
     }
 
+    pub(crate) fn newest(&self) -> Option<Bytes> {
+        self.checkpoints().as_ref()?.newest()
+    }
+
     /// Stores a checkpoint from the previous incarnation of the tree.
     pub(crate) fn inherit(&self, state: Bytes) {
         if let Err(why) = self.hold(Epoch::default(), 0, state) {

@@ -76,7 +76,7 @@ pub async fn resume(
 #[derive(Clone)]
 pub struct Tree {
     supervisor: ActorRef<Msg>,
-    directory: Arc<Directory>,
+    pub(crate) directory: Arc<Directory>,
     /// Empty for the root; otherwise it ends with a slash.
     path: String,
     /// The template of a dynamic supervisor, once it is known.

@@ -56,7 +56,9 @@ async fn losses(nodes: &[Node]) -> Vec<String> {
     let mut losses = Vec::new();
     for node in nodes {
         let tables = node.extension_tables().await.into_iter();
-        for row in tables.filter(|table| table.title == "Lost state").flat_map(|table| table.rows) {
+        for row in
+            tables.filter(|table| table.title == "State of trees").flat_map(|table| table.rows)
+        {
             let [tree, StatusValue::Warning(what)] = &row[..] else { panic!("{row:?}") };
             assert!(*tree == "office".into() && what.contains("lost its state"), "{row:?}");
             losses.push(what.clone());
@@ -100,6 +102,23 @@ fn the_last_member_continues_a_tree_that_nobody_declares_once_most_nodes_answer(
         let nodes = add_nodes(cluster, 2, &host()).await;
         assert_eq!(take(&nodes[2]).await, TAKEN + 1);
         assert_eq!(losses(&nodes).await.len(), 1);
+    });
+}
+
+/// LO-1.
+#[test]
+fn the_last_member_continues_a_tree_when_an_operator_has_retired_the_others() {
+    Simulation::new().seeds(0..2).repeat_first(0).run(async |cluster| {
+        let nodes = open_office(cluster, 3).await;
+        let last = &nodes[2 * (cluster.seed() as usize % 2)];
+        nodes.iter().filter(|node| node.id() != last.id()).for_each(|node| cluster.kill(node));
+        eventually(async || last.majority().dead.len() == 2).await;
+        for dead in last.majority().dead {
+            last.retire(&dead.key.to_string()).await.unwrap();
+        }
+        // A call that timed out during the repair could have been applied.
+        eventually(async || losses(&nodes).await.len() == 1).await;
+        assert_eq!(take(last).await, TAKEN + 1);
     });
 }
 

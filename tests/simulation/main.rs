@@ -2,6 +2,7 @@
 
 #![allow(unreachable_pub)] // A test exports nothing: `pub` marks what its modules share.
 
+mod declarations;
 mod directories;
 mod guarantees;
 mod lost_quorums;
@@ -10,6 +11,7 @@ mod methods;
 mod ledger;
 mod network;
 mod planned_changes;
+mod restart_limits;
 mod roles;
 mod runs;
 mod stored_calls;

@@ -100,6 +100,8 @@ pub(crate) fn all() -> Vec<(&'static str, String)> {
         ("node::SUPERVISED_RESTARTS", count(node::SUPERVISED_RESTARTS as usize)),
         ("node::STORED_CHILDREN_MAX", count(node::STORED_CHILDREN_MAX)),
         ("node::TREE_REQUEST_TIMEOUT", time(node::TREE_REQUEST_TIMEOUT)),
+        ("node::ENDED_TREES_MAX", count(node::ENDED_TREES_MAX)),
+        ("node::NEW_SPEC_TIMEOUT", time(node::NEW_SPEC_TIMEOUT)),
         ("node::RETENTION", time(node::RETENTION)),
         ("node::ORPHAN_GRACE", time(node::ORPHAN_GRACE)),
         ("node::CHECKPOINT_TIMEOUT", time(node::CHECKPOINT_TIMEOUT)),

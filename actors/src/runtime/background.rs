@@ -6,6 +6,11 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::carrier::BoxFuture;
+use crate::runtime::alarm::current_cell;
+
+tokio::task_local! {
+    static BESIDE_ACTOR: ();
+}
 
 /// Starts a task whose future is boxed first.
 ///
@@ -31,6 +36,18 @@ impl SpawnBoxed for Handle {
     fn spawn_boxed(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         spawn(self, Box::pin(task))
     }
+}
+
+/// Whether the caller is an actor, or a future that runs beside one, such as a pipe. Internal: no promise of stability.
+#[must_use]
+pub fn is_in_actor() -> bool {
+    current_cell().is_some() || BESIDE_ACTOR.try_with(|()| ()).is_ok()
+}
+
+/// Starts a task that counts as a part of an actor.
+#[inline(never)]
+pub(crate) fn spawn_beside_actor(runtime: &Handle, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+    runtime.spawn(BESIDE_ACTOR.scope((), task))
 }
 
 #[inline(never)]

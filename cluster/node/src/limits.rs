@@ -5,7 +5,7 @@ pub use crate::access::rate_limit::{ASKED_BURST, ASKED_PER_SECOND};
 pub use crate::extension::running::METRICS_INTERVAL;
 pub use crate::groups::roster::GROUP_JOINS_MAX;
 pub use crate::hosting::checkpoints::CHECKPOINT_TIMEOUT;
-pub use crate::hosting::drain::MOVING_MAX;
+pub use crate::hosting::drain::{MOVING_MAX, NEW_SPEC_TIMEOUT};
 pub use crate::hosting::forwarding::WAITED_BYTES_MAX;
 pub use crate::hosting::preemption::PREEMPTION_TIMEOUT;
 pub use crate::lifecycle::DRAIN_TIMEOUT_DEFAULT;
@@ -36,6 +36,7 @@ pub use crate::topics::limits::{
     TOPIC_MESSAGE_BYTES_MAX, TOPIC_MOVE_TIMEOUT, TOPIC_NAME_BYTES_MAX,
 };
 pub use crate::trees::councils::{COUNCIL_BYTES_MAX, COUNCILS_MAX};
+pub use crate::trees::ended::ENDED_TREES_MAX;
 pub use crate::trees::handle::TREE_REQUEST_TIMEOUT;
 pub use crate::trees::lines::TREE_LINES_MAX;
 pub use crate::trees::retained::RETENTION;

@@ -41,7 +41,8 @@ impl Node {
     /// Starts an actor under a supervisor of its own, which restarts it from its last checkpoint. It takes a
     /// [`Spec`], or the first state of an actor that was written with `#[mobula::actor]`.
     ///
-    /// The supervisor gives up after more than 5 restarts in 5 s, and otherwise lives as long as this node. Use
+    /// After more than 5 restarts in 5 s, the supervisor pauses for 1 to 30 s, and then continues from that
+    /// checkpoint. It lives as long as this node, unless you state an [`intensity`](Supervised::intensity). Use
     /// [`supervise`](Self::supervise) for actors that depend on each other, or that you want to remove again.
     ///
     /// # Errors
@@ -90,7 +91,9 @@ impl<A: Actor<Args: Clone>> Supervised<'_, A> {
         Self { replicas, ..self }
     }
 
-    /// Gives up after more than `max` restarts within `period` (default: 5 for each replica in 5 s).
+    /// Ends the actor for good after more than `max` restarts within `period`. A node of a cluster then retains its
+    /// checkpoint for 7 days. By default, the supervisor only pauses, after 5 restarts for each replica in 5 s. One on
+    /// the cluster always pauses.
     pub fn intensity(self, max: u32, period: Duration) -> Self {
         Self { intensity: Some((max, period)), ..self }
     }
@@ -98,6 +101,9 @@ impl<A: Actor<Args: Clone>> Supervised<'_, A> {
     /// Makes this the one actor, or pool, of this name in the cluster. Every node can make the same call: the first
     /// starts it, and the others get its reference. It runs [anywhere](Self::anywhere) unless its spec has a place,
     /// and outlives any one of three nodes, since its supervisor is [on the cluster](SupervisorSpec::on_cluster).
+    ///
+    /// The call also declares the spec, so a deploy can change it. Within an actor, it declares nothing if the tree
+    /// exists, and warns if the spec differs. To find the actor without a spec, use [`Node::cluster_tree`].
     ///
     /// A pool that a deploy enlarges gets its new replicas when the last old node has left. The references that
     /// were returned before then do not use them.
@@ -134,6 +140,7 @@ impl<A: Actor<Args: Clone>> Supervised<'_, A> {
         let tree = ids.iter().fold(tree, |tree, id| tree.child(id, self.spec.clone()));
         match &self.cluster {
             Some(cluster) => tree.named(&cluster.name).on_cluster(),
+            None if self.intensity.is_none() => tree.with_pauses(),
             None => tree,
         }
     }
@@ -168,8 +175,16 @@ async fn start<M: Send + 'static>(
         return Err(NoActor("a pool needs at least one replica".into()));
     }
 
+    #[cfg(feature = "net")]
+    let may_end = cluster.is_none() && !tree.has_pauses();
     let mut actors = match (node.supervise(tree).await, cluster) {
-        (Ok(tree), _) => ids.iter().filter_map(|id| tree.child(id)).collect(),
+        (Ok(tree), _) => {
+            #[cfg(feature = "net")]
+            if let Some(cluster) = node.cluster().filter(|_| may_end) {
+                cluster.trees.retain_when_given_up(&ids[0], tree.clone());
+            }
+            ids.iter().filter_map(|id| tree.child(id)).collect()
+        }
         (Err(SuperviseError::Exists { .. }), Some(OnCluster { name, find })) => {
             let mut actors = Vec::new();
             for id in ids {

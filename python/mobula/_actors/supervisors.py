@@ -19,8 +19,15 @@ from .keyed import KeyedHandle
 from .listing import name_of
 from .specs import ActorSpec
 
+
+class _Default(int):
+    """A limit that the program has not stated."""
+
+
 # The default of supervisors, and of actors that keep their state.
-RESTARTS_DEFAULT, PERIOD_DEFAULT_S = 5, 60
+RESTARTS_DEFAULT, PERIOD_DEFAULT_S = _Default(5), _Default(60)
+# A detached supervisor with this period pauses when it gives up; see `cluster/node/src/trees/stored_spec.rs`.
+PAUSING_PERIOD_S = 60.000000001
 NO_SUCH_ACTOR = "no actor has the name"
 STRATEGIES = {"one_for_one": "OneForOne", "one_for_all": "OneForAll", "rest_for_one": "RestForOne"}
 
@@ -84,7 +91,8 @@ def supervise(
 
     When a child crashes, the supervisor restarts that child, all children, or that child and those after
     it. After more than `restarts` crashes within `period` seconds it gives up, and all children end. These
-    two, `name` and `detached` take the place of the children's own options of the same name.
+    two, `name` and `detached` take the place of the children's own options of the same name. A detached
+    supervisor of actors with state only pauses, unless you pass one of the two.
 
     With a `name`, `mobula.lookup("shop/till")` finds a child. Raises `ValueError` if the name is taken.
     """
@@ -168,6 +176,9 @@ def start(
     session, handles, children, stored = current(), {}, [], []
     name = options.name or f"{next(iter(specs.values()))._code.name}-{os.urandom(4).hex()}"
     is_awaited = options.detached and options.waits
+    has_default_limit = isinstance(rules.restarts, _Default) and isinstance(rules.period, _Default)
+    if options.detached and has_default_limit and any(spec._keeps_state for spec in specs.values()):
+        rules = rules._replace(period=PAUSING_PERIOD_S)
     for child, spec in specs.items():
         secret = list(os.urandom(16))
         address = json.dumps({"name": name, "child": child, "secret": secret}).encode()

@@ -60,7 +60,7 @@ enum Command {
     Inspect(inspect::InspectArgs),
     /// Starts the children of a tree on the cluster that has given up, without waiting for its next attempt.
     Retry(trees::RetryArgs),
-    /// Lists the checkpoints of children that a deploy has removed from their trees, or deletes one.
+    /// Lists the checkpoints of children that a deploy has removed or that have no restarts left, or deletes one.
     Retained(trees::RetainedArgs),
     /// Shows the usage of the object stores of all nodes, and their largest objects.
     #[command(after_help = OBSERVE_HELP)]

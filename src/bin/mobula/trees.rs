@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use mobula::Node;
 use mobula::net::{Rights, Verb};
-use mobula::node::RetainedState;
+use mobula::node::{ClusterTreeError, RetainedState};
 use mobula_command::{ConnectArgs, as_visitor, printable, table};
 use serde_json::json;
 
@@ -31,7 +31,12 @@ pub(crate) struct RetainedArgs {
 }
 
 pub(crate) fn retry(RetryArgs { tree, cluster }: &RetryArgs) -> Result<String, Box<dyn Error>> {
-    let retry = async |node: &Node| Ok(node.cluster_tree(tree).retry().await?);
+    let retry = async |node: &Node| match node.cluster_tree(tree).retry().await {
+        Err(error @ ClusterTreeError::NotFound(_)) => {
+            Ok(node.cluster_tree(format!("python:{tree}")).retry().await.map_err(|_| error)?)
+        }
+        answer => Ok(answer?),
+    };
     Ok(match as_visitor(cluster, Rights::of([Verb::Members, Verb::Start]), retry)? {
         true => format!("{tree} starts its children again\n"),
         false => format!("{tree} is not paused\n"),

@@ -7,7 +7,7 @@ use mobula_actors::Exit;
 use super::{ChildState, Decision, Key, Plan};
 use crate::backoff::Backoff;
 
-/// The first pause of a tree on the cluster that has given up. It doubles each time.
+/// The first pause of a tree on the cluster, or of a supervised actor, that has given up. It doubles each time.
 pub const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest such pause.
 pub const PAUSE_MAX: Duration = Duration::from_secs(30);

@@ -218,10 +218,16 @@ impl<N: Copy + Ord + Debug> Council<N> {
     /// The council of a new tree, whose root is here.
     #[must_use]
     pub fn found(me: N, seed: u64) -> Self {
+        Self::found_in_term(me, seed, 1)
+    }
+
+    /// The same for a tree that continues the terms of one that has ended.
+    #[must_use]
+    pub fn found_in_term(me: N, seed: u64, term: u64) -> Self {
         let mut council = Self::join(me, seed);
         council.charter.councils = vec![vec![me]];
-        council.charter.stamp = Stamp { term: 1, version: 1 };
-        (council.promised, council.root, council.heard) = ((1, me), (1, me), 1);
+        council.charter.stamp = Stamp { term, version: 1 };
+        (council.promised, council.root, council.heard) = ((term, me), (term, me), term);
         council.role = Role::Root { holders: SharedMap::new(), held: 1, reformed: 1 };
         council
     }

@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::demand::{Demand, PlaceStrategy};
-use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::limits::SHUTDOWN_DEFAULT;
-use mobula_actors::{Control, Departure, Exit};
+use mobula_actors::{Control, Departure, Exit, SpawnBoxed};
 use tokio::time::Instant;
 
 use crate::Node;
@@ -33,6 +33,8 @@ use mobula_decisions::placement::{BUNDLE_KIND, Request, Where, placeable};
 
 /// The number of actors of a drained node that may move at the same time.
 pub const MOVING_MAX: usize = 64;
+/// How long a child that is to take a new spec waits for its pipes.
+pub const NEW_SPEC_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a drain checks its progress without a notification.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
@@ -152,6 +154,22 @@ impl Hosting {
             );
         }
         Drained { moved, left: self.hosted_for_others() }
+    }
+
+    /// Ends a run whose supervisor continues it with another spec. As in a drain, it waits for its pipes only so long.
+    pub(crate) fn restart_hosted(self: &Arc<Self>, actor: ActorId, epoch: Epoch) {
+        self.end_hosted(actor, Some(epoch), Exit::Drained, false);
+        let hosting = Arc::downgrade(self);
+        self.peers.system.runtime().spawn_boxed(async move {
+            tokio::time::sleep(NEW_SPEC_TIMEOUT).await;
+            let Some(hosting) = hosting.upgrade() else { return };
+            let run = hosting
+                .running()
+                .get(&actor)
+                .filter(|run| run.epoch == epoch && hosting.is_running(actor, run))
+                .and_then(|run| run.control.clone());
+            run.iter().filter(|run| !run.stays()).for_each(|run| run.depart(Departure::MoveNow));
+        });
     }
 
     pub(crate) fn is_draining(&self) -> bool {

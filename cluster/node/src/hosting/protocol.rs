@@ -151,6 +151,9 @@ impl NodeProtocol for HostingMsg {
                 if hosting.home_of(actor) != Some(from)
                     && !hosting.peers.grants(from, Verb::End) => {}
             Self::Drain { actor, epoch } => hosting.drain_hosted(actor, epoch),
+            Self::End { actor, epoch: Some(epoch), exit: Exit::Drained, kill: false } => {
+                hosting.restart_hosted(actor, epoch);
+            }
             Self::End { actor, epoch, exit, kill } => hosting.end_hosted(actor, epoch, exit, kill),
             Self::Retire { actor, epoch } => hosting.retire_hosted(actor, epoch),
             Self::Forward { order, done } => {

@@ -234,11 +234,9 @@ impl Councils {
 impl Trees {
     /// Founds the council of a tree that starts here. Returns `false` if this node is in too many
     /// councils.
-    pub(crate) fn found_council(&self, id: &CouncilId, tree_root: Arc<TreeRoot>) -> bool {
+    pub(crate) fn found_council(&self, id: &CouncilId, term: u64) -> bool {
         let seed = origin_of(self.peers.id) ^ id.started.number;
-        let founded = self.councils.admit(id, || Council::found(self.peers.id, seed));
-        self.councils.set_root(id, tree_root);
-        founded
+        self.councils.admit(id, || Council::found_in_term(self.peers.id, seed, term))
     }
 
     /// Handles a message from another member.
@@ -425,6 +423,7 @@ impl Trees {
                     self.follow_declarations();
                     self.end_pauses_for_drains(&mut draining);
                     self.expire_retained(SystemTime::now());
+                    self.ended.expire();
                 }
                 () = self.councils.candidates.notified() => self.look_for_members(),
                 () = self.routing.roots.announced.notified() => self.end_duplicates(),

@@ -6,7 +6,7 @@
 //! nothing changes while old and new nodes run together, and a rollback is one more deploy.
 //!
 //! A spec without children does not count for a tree that has some, since programs use one to ask where a
-//! root is.
+//! root is. Neither does the spec of an actor that finds the tree running, since it may have placeholders for arguments.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +18,12 @@ use mobula_net::Verb;
 use parking_lot::Mutex;
 
 use crate::members::member::{Member, Standing};
+use crate::routing::roots::TreeKey;
 use crate::trees::Trees;
 use crate::trees::changes::{Change, Elements, described};
 use crate::trees::councils::CouncilId;
 use crate::trees::protocol::TreeMsg;
-use crate::trees::root::{FOUND_WITHIN, TreeRoot};
+use crate::trees::root::{FOUND_WITHIN, SPEC, TreeRoot};
 use crate::trees::stored_spec::StoredSpec;
 
 /// The declarations of this node, by the name of the tree.
@@ -81,6 +82,39 @@ impl Trees {
                 tracing::debug!(target: "mobula::node", tree = name, %error, "no root has heard of a spec yet")
             }
         }
+    }
+
+    /// Warns once if an actor names a tree that exists with another spec than it has.
+    pub(super) async fn compare_to(&self, root: NodeId, name: &str, spec: &StoredSpec) {
+        let Some(current) = self.known_spec(root, name).await else { return };
+        let changes = current.changes(spec, |_| Elements::InAnyOrder);
+        let only_asks = spec.parts.children.is_empty();
+        if !changes.is_empty() && !only_asks && self.misnamed.lock().insert(name.to_owned()) {
+            tracing::warn!(
+                target: "mobula::node", tree = name,
+                "an actor names a running tree with a spec that differs, which is ignored: find a child with \
+                 `cluster_tree(name).child(id)`, and declare the tree outside of actors. With that spec, {}",
+                described(&changes)
+            );
+        }
+    }
+
+    /// Returns the spec that this node stores for a tree, or else the one that the node of its root declares.
+    async fn known_spec(&self, root: NodeId, name: &str) -> Option<StoredSpec> {
+        let started = self.routing.roots.entry(TreeKey::of(name), root)?.founded.id;
+        let id = CouncilId { name: name.to_owned(), started };
+        let bytes = match self.councils.fact(&id, SPEC) {
+            Some(stored) => stored,
+            None => {
+                self.peers
+                    .module(root)?
+                    .call(|spec| TreeMsg::Declaration { id, spec })
+                    .await
+                    .ok()??
+                    .0
+            }
+        };
+        StoredSpec::decode(&bytes).ok()
     }
 
     /// Asks all nodes for their declarations, and compares them with the spec of a tree (TD-1).

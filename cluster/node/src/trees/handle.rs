@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::join_all;
 use mobula_actors::{ActorRef, CallError, Lost, Protocol, Reply, Why};
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
@@ -110,12 +111,18 @@ impl ClusterTree {
     }
 
     /// Starts the children of a tree that has given up, without waiting for the end of its pause. Returns
-    /// `false` if the tree was not paused, and then changes nothing.
+    /// `false` if the tree was not paused, and then changes nothing. A detached Python actor that has used up its
+    /// restarts starts again from its [retained checkpoint](Node::retained_states).
     ///
     /// # Errors
     /// Fails if the tree cannot be reached, or if this node lacks the right `start`.
     pub async fn retry(&self) -> Result<bool, ClusterTreeError> {
-        self.ask(TREE_REQUEST_TIMEOUT, RootRequest::Retry).await
+        match self.ask(TREE_REQUEST_TIMEOUT, RootRequest::Retry).await {
+            Err(error @ ClusterTreeError::NotFound(_)) => {
+                self.ask_all(RootRequest::Retry).await.ok_or(error)
+            }
+            answer => answer,
+        }
     }
 
     /// Deletes the [retained checkpoint](Node::retained_states) of a child that a deploy has removed, if there
@@ -124,7 +131,12 @@ impl ClusterTree {
     /// # Errors
     /// Fails if the tree cannot be reached, or if this node lacks the right `end`.
     pub async fn delete_retained(&self, id: &str) -> Result<(), ClusterTreeError> {
-        self.ask(TREE_REQUEST_TIMEOUT, |reply| RootRequest::DeleteRetained(id.into(), reply)).await
+        let request = |reply| RootRequest::DeleteRetained(id.into(), reply);
+        let of_ended = self.ask_all(request).await;
+        match self.ask(TREE_REQUEST_TIMEOUT, request).await {
+            Err(error @ ClusterTreeError::NotFound(_)) => of_ended.ok_or(error),
+            answer => answer,
+        }
     }
 
     /// Stops the tree for the whole cluster. Children that have not ended after `timeout` are killed.
@@ -160,6 +172,19 @@ impl ClusterTree {
             }
         }
         Err(CallError::Unknown(Lost::Deadline).into())
+    }
+
+    /// Sends a request to all nodes, since any of them may keep a tree that has ended. Returns one of the answers.
+    async fn ask_all<T: Send + 'static>(
+        &self,
+        request: impl Fn(Reply<T>) -> RootRequest,
+    ) -> Option<T> {
+        let peers = self.trees().ok()?.peers.clone();
+        let nodes = peers.everybody_but_visitors().await.into_iter().chain([peers.id]);
+        let modules = Vec::from_iter(nodes.filter_map(|node| peers.module(node)));
+        let message = |reply| TreeMsg::Root { name: self.name.clone(), request: request(reply) };
+        let calls = Vec::from_iter(modules.iter().map(|module| module.call(message).into_future()));
+        join_all(calls).await.into_iter().flatten().next()
     }
 
     async fn root(&self) -> Result<ActorRef<TreeMsg>, ClusterTreeError> {

@@ -31,8 +31,13 @@ pub(crate) struct Losses(Mutex<VecDeque<(String, &'static str, Instant)>>);
 impl Losses {
     /// Reports a loss (LO-2). `what` continues a sentence about the tree.
     pub(super) fn report(&self, tree: &str, what: &'static str) {
-        tracing::error!(target: "mobula::node", tree, "a tree {what}");
         Counter::of("mobula_tree_losses_total", &[]).increment(1);
+        self.show(tree, what);
+    }
+
+    /// Logs a problem of a tree, and keeps it for the dashboard.
+    pub(super) fn show(&self, tree: &str, what: &'static str) {
+        tracing::error!(target: "mobula::node", tree, "a tree {what}");
         let mut losses = self.0.lock();
         losses.push_front((tree.to_owned(), what, Instant::now()));
         losses.truncate(LOSSES_MAX);
@@ -40,7 +45,7 @@ impl Losses {
 
     /// Returns the losses for the dashboard, if there are any.
     pub(crate) fn table(&self) -> Option<StatusTable> {
-        let mut table = StatusTable::new("Lost state", ["Tree", "Problem"]);
+        let mut table = StatusTable::new("State of trees", ["Tree", "Problem"]);
         for (tree, what, time) in self.0.lock().iter() {
             let problem = StatusValue::failure(format!("the tree {what}"), time.elapsed());
             table.push([tree.as_str().into(), problem]);

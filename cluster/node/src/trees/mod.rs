@@ -6,7 +6,8 @@
 //! until then. Through a [`handle`], any node sends [`requests`] to the current root. The root makes [`updates`]
 //! when the [`declarations`] of the nodes have [`changes`]. The checkpoint of a child that such an update
 //! removes is [`retained`]. A node that is [`leaving`] passes its trees on, and [`duplicates`] of a tree end.
-//! A council that has lost its quorum is repaired, and [`losses`] of state are reported.
+//! A council that has lost its quorum is repaired, and [`losses`] of state are reported. The checkpoints of a tree that
+//! has [`ended`] at its limit of restarts are kept.
 
 mod candidates;
 pub(crate) mod changes;
@@ -14,6 +15,7 @@ pub(crate) mod claims;
 pub(crate) mod councils;
 mod declarations;
 mod duplicates;
+pub(crate) mod ended;
 pub(crate) mod handle;
 mod leaving;
 pub(crate) mod lines;
@@ -55,7 +57,10 @@ pub(crate) struct Trees {
     councils: Councils,
     claims: Claims,
     declarations: declarations::Declarations,
+    ended: ended::EndedTrees,
     pub(crate) losses: losses::Losses,
+    /// The trees that an actor has named with a spec that differs.
+    misnamed: Mutex<BTreeSet<String>>,
     /// The adoptions that their hosts have not answered yet.
     unconfirmed_adoptions: AtomicUsize,
     /// The trees that are giving way to older ones of the same name.
@@ -78,8 +83,10 @@ impl Trees {
             councils: Councils::default(),
             claims: Claims::default(),
             declarations: declarations::Declarations::default(),
+            ended: ended::EndedTrees::default(),
             losses: losses::Losses::default(),
             unconfirmed_adoptions: AtomicUsize::new(0),
+            misnamed: Mutex::default(),
             ending: Mutex::default(),
             stored: Mutex::default(),
             started: Arc::default(),

@@ -44,7 +44,16 @@ pub(crate) enum RootRequest {
 
 impl Trees {
     pub(crate) async fn answer(&self, from: NodeId, name: &str, request: RootRequest) {
-        let Some((id, root)) = self.councils.root_named(name) else { return };
+        let was_ended = matches!(&request, RootRequest::DeleteRetained(child, _) if self.ended.delete(name, child));
+        let Some((id, root)) = self.councils.root_named(name) else {
+            return match request {
+                RootRequest::DeleteRetained(_, reply) if was_ended => reply.send(()),
+                RootRequest::Retry(reply) if self.start_ended(name).await.is_some() => {
+                    reply.send(true)
+                }
+                _ => {}
+            };
+        };
         let Some(tree) = root.tree() else { return };
         // The handle of a root that has stepped down answers as if the tree were empty.
         let is_current = || !root.has_stepped_down() && self.councils.rules(&id);

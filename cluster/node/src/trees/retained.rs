@@ -29,7 +29,8 @@ pub const RETENTION: Duration = Duration::from_hours(7 * 24);
 /// The prefix of the keys of retained checkpoints.
 pub(super) const RETAINED: &str = "retained/";
 
-/// The checkpoint of a child that a deploy has removed from a tree on the cluster.
+/// The checkpoint of a child that a deploy has removed from a tree on the cluster, or of an actor that has ended at
+/// the limit of restarts that its program has stated.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RetainedState {
@@ -55,7 +56,8 @@ pub(super) struct Header {
 }
 
 impl Node {
-    /// Lists the checkpoints that the trees on the cluster keep for a rollback, by tree and child.
+    /// Lists the checkpoints that the trees on the cluster keep for a rollback, and those of actors that have
+    /// used up their restarts, by tree and child.
     /// [`ClusterTree::delete_retained`](crate::ClusterTree::delete_retained) deletes one before its time.
     ///
     /// # Errors
@@ -117,7 +119,7 @@ impl Trees {
 
     /// Lists what the trees whose roots are here have retained.
     pub(super) fn retained_here(&self) -> Vec<RetainedState> {
-        let (now, mut all) = (SystemTime::now(), Vec::new());
+        let (now, mut all) = (SystemTime::now(), self.ended.list());
         for id in self.councils.ruled() {
             for (Header { child, kind, expires }, state) in self.all_retained(&id) {
                 let (tree, bytes) = (id.name.clone(), state.len());

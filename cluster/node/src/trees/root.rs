@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::{ExponentialBackoff, Restart, SpawnBoxed, SpawnError};
+use mobula_actors::{ExponentialBackoff, Restart, SpawnBoxed, SpawnError, is_in_actor};
 use mobula_supervision::{
     PreviousChild, Replication, SuperviseError, SupervisorSpec, Tree, resume, supervise,
 };
@@ -150,6 +150,11 @@ impl Placer {
         let Some(name) = spec.name() else {
             return supervise(&trees.peers.system, spawner, spec).await;
         };
+        if let Some(children) = trees.ended_children(name) {
+            let name = name.to_owned();
+            let tree = resume(&trees.peers.system, spawner, spec, children).await;
+            return tree.inspect(|_| trees.ended.forget_newest(&name));
+        }
         let tree = TreeId { founder: Some(trees.peers.id.key), name: name.into() };
         let orphans = trees.find_orphans(&tree).await;
         let former = previous_children(&orphans);
@@ -258,7 +263,9 @@ impl Placer {
         let is_declared = !spec.is_fixed() && Tree::check_spec(&spec).is_ok();
         let exists = async |node| {
             let again = trees.start_again(&name, &stored).await;
-            if is_declared {
+            if is_declared && is_in_actor() {
+                trees.compare_to(node, &name, &stored).await;
+            } else if is_declared {
                 trees.declare_to(node, &name, stored.clone()).await;
             }
             again?.ok_or_else(|| SuperviseError::Exists { name: name.clone(), node })
@@ -274,11 +281,15 @@ impl Placer {
             return Err(SuperviseError::Bound(why));
         }
         let root = TreeRoot::new(stored.clone(), &stored, 1);
-        let founded =
-            match claimed.and_then(|it| it.redeem(|| trees.found_council(&id, root.clone()))) {
-                Ok(founded) => founded,
-                Err(node) => return exists(node).await,
-            };
+        let found_council = || {
+            let founded = trees.found_council(&id, 1);
+            trees.councils.set_root(&id, root.clone());
+            founded
+        };
+        let founded = match claimed.and_then(|claimed| claimed.redeem(found_council)) {
+            Ok(founded) => founded,
+            Err(node) => return exists(node).await,
+        };
         if !founded {
             let why = "its node is in too many councils: start the tree on another node";
             return Err(SuperviseError::Bound(why.into()));
@@ -343,7 +354,7 @@ impl Placer {
     ) -> Result<Tree, SuperviseError> {
         let trees = &self.trees;
         let spawner = RootSpawner::new(NodeSpawner(self.clone()), id.clone(), root.clone(), stored);
-        let spec = if stored.is_internal() { spec } else { spec.with_pauses() };
+        let spec = if stored.has_pauses() { spec.with_pauses() } else { spec };
         let origins = former.iter().map(|child| child.actor.origin);
         let origins = origins.chain([origin_of(trees.peers.id)]).collect();
         trees.publish_root(id, origins, &trees.peers.members());
@@ -370,6 +381,9 @@ impl Placer {
         trees.peers.system.runtime().spawn_boxed(async move {
             ended.wait_past_pauses().await;
             if let Some(trees) = weak.upgrade().filter(|_| !root.has_stepped_down()) {
+                let term = trees.councils.read(&id, |council| council.root().0);
+                let council = term.map(|term| (root.spec.lock().clone(), term));
+                trees.retain_ended(id.name.clone(), &ended, council);
                 trees.declarations.withdraw(&id);
                 // A tree that ends by itself or is stopped ends for the whole cluster.
                 trees.step_council(&id, Input::Close);

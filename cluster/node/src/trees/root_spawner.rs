@@ -28,8 +28,8 @@ pub(super) struct RootSpawner {
     spawner: NodeSpawner,
     id: CouncilId,
     root: Arc<TreeRoot>,
-    /// Whether the tree ends when it gives up.
-    is_internal: bool,
+    /// Whether the tree pauses when it gives up, instead of ending.
+    has_pauses: bool,
     has_warned: Arc<AtomicBool>,
 }
 
@@ -52,7 +52,7 @@ impl RootSpawner {
     ) -> Self {
         let children = stored.ids().into_iter().map(|child| (child, Stage::Inherited));
         *root.children.lock() = children.collect();
-        Self { spawner, id, root, is_internal: stored.is_internal(), has_warned: Arc::default() }
+        Self { spawner, id, root, has_pauses: stored.has_pauses(), has_warned: Arc::default() }
     }
 
     fn trees(&self) -> &Arc<Trees> {
@@ -124,8 +124,8 @@ impl RootSpawner {
                 );
                 return Err(SpawnError::Start(Exit::Ignored));
             }
-            // These restarts would end an internal tree, so its take-over is repeated instead.
-            Err(error) if self.is_internal => return Err(error),
+            // These restarts would end the tree, so its take-over is repeated instead.
+            Err(error) if !self.has_pauses => return Err(error),
             result @ (Ok(_) | Err(SpawnError::Start(Exit::Ignored))) => return result,
             Err(SpawnError::Start(exit)) => exit,
             Err(error) => Exit::InitFailed(Fault::new(error.to_string())),

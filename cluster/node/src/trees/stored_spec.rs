@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use crate::access::code::is_code_kind;
 use crate::members::member::Standing;
@@ -21,6 +22,10 @@ use mobula_supervision::{ChildParts, Parts, SupervisorSpec};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+/// The period by which Python marks the default limit of a detached actor with state; see
+/// `python/mobula/_actors/supervisors.py`. Nodes of the previous release could not read a field for that.
+const PAUSING_PERIOD: Duration = Duration::new(60, 1);
 
 /// The spec of a tree with its types erased.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -132,10 +137,15 @@ impl StoredSpec {
     }
 
     /// Whether this is a tree that Mobula starts for a detached Python actor or a reservation. No program
-    /// declares those, and they end when they give up.
+    /// declares those.
     pub(super) fn is_internal(&self) -> bool {
         let children = &self.parts.children;
         !children.is_empty() && children.iter().all(|child| child.kind.starts_with("mobula."))
+    }
+
+    /// Whether the tree pauses when it gives up, instead of ending.
+    pub(super) fn has_pauses(&self) -> bool {
+        !self.is_internal() || self.parts.intensity.1 == PAUSING_PERIOD
     }
 
     pub(crate) fn has_code(&self) -> bool {

@@ -140,6 +140,12 @@ impl Trees {
             }
             Verdict::Agreed(next, changes) => {
                 tracing::info!(target: "mobula::node", tree, "a tree takes a new spec: {}", described(&changes));
+                if let Some(why) = &mut root.following.lock().differs {
+                    *why = format!(
+                        "the tree is taking the spec that all nodes declare: {}",
+                        described(&changes)
+                    );
+                }
                 let failure = self.apply(id, root, running, &next, &changes).await.err();
                 running.end_pause().await;
                 let failure = failure.map(|why| {

@@ -87,7 +87,9 @@ impl Address {
             tokio::time::sleep(SWEEP_INTERVAL).await;
             let Some(node) = node.upgrade() else { return false };
             // A tree that has lost its quorum is not found until most nodes are back.
-            let has_ended = self.has_ended_for_good(&node).await && reaches_majority(&node).await;
+            let has_ended = self.has_ended_for_good(&node).await
+                && reaches_majority(&node).await
+                && !self.may_be_retained(&node).await;
             if has_ended && seemed_ended {
                 return true;
             }
@@ -112,6 +114,12 @@ impl Address {
                 Ok(status) => !status.lines.iter().skip(1).any(is_stopped_here),
                 Err(error) => matches!(error, ClusterTreeError::NotFound(_)),
             }
+    }
+
+    /// `mobula retry` can start an actor again while its state is retained, and that needs its files.
+    async fn may_be_retained(&self, node: &Node) -> bool {
+        let tree = tree_name(&self.name);
+        node.retained_states().await.map_or(true, |all| all.iter().any(|state| state.tree == tree))
     }
 
     async fn follow(&self, owner: &Owner, location: &Publisher) -> TaskError {
