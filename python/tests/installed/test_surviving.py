@@ -196,6 +196,21 @@ class Surviving(Nodes):
         self.start("gpu-2", arguments=("python", "--label=gpu"))
         self.assertEqual(get(log.add.options(retries=1).remote("milk")), 2)
 
+    def test_a_detached_actor_continues_after_two_of_its_three_nodes_have_died_at_once(self):
+        # LO-1
+        self.grow_to(3)
+        self.join()
+        log = log_class().options(name="log", detached=True).remote(2 << 20)
+        self.assertEqual(get(log.add.remote("tea")), 1)
+        eventually(lambda: "3 replicas" in self.observe("tree"))
+        for node in list(self.nodes)[1:]:
+            os.kill(node, SIGKILL)
+        for node in list(self.nodes)[1:]:
+            self.end(node, SIGKILL)
+        self.grow_to(3)
+        eventually(lambda: "3 replicas" in self.observe("tree"))
+        self.assertEqual(get(mobula.lookup("log").add.options(retries=1).remote("milk")), 2)
+
     def test_a_job_and_its_output_outlive_the_nodes_that_were_there_when_it_was_submitted(self):
         self.start("first", arguments=("node",))
         started, gate = self.folder / "started", self.folder / "gate"
