@@ -5,10 +5,10 @@
 mod declarations;
 mod directories;
 mod guarantees;
+mod ledger;
 mod lost_quorums;
 mod majority;
 mod methods;
-mod ledger;
 mod network;
 mod planned_changes;
 mod restart_limits;

@@ -50,6 +50,20 @@ fn a_dead_member_is_retired_after_the_stated_time_also_for_a_node_that_joins_lat
 
 /// RD-1.
 #[test]
+fn members_are_retired_although_those_who_saw_them_die_do_not_live_that_long() {
+    simulate(async |cluster| {
+        add_nodes(cluster, 3, &plain()).await;
+        for _ in 0..8 {
+            kill(cluster, &cluster.nodes()[..1]).await;
+            cluster.add(&plain()).await;
+            sleep(RETIRE_AFTER_DEFAULT / 4).await;
+        }
+        eventually(async || cluster.nodes().iter().all(|it| count(it) == (3, 3, Some(1)))).await;
+    });
+}
+
+/// RD-1.
+#[test]
 fn a_minority_retires_nobody_however_many_nodes_join_it() {
     simulate(async |cluster| {
         let nodes = add_nodes(cluster, 4, &plain()).await;
@@ -78,7 +92,7 @@ fn only_the_larger_side_of_a_partition_retires_the_other_and_goes_on_when_they_m
 }
 
 #[test]
-fn a_node_that_leaves_first_casts_its_vote() {
+fn a_node_that_leaves_cuts_the_time_short() {
     simulate(async |cluster| {
         assert_eq!(count_after_death_and_drain(cluster, PATIENCE).await, (1, 1, Some(0)));
     });
@@ -101,10 +115,11 @@ fn a_visitor_counts_neither_for_itself_nor_for_a_node_that_joins_after_its_death
             eventually(async || count(&visitor) == (1, 1, Some(0))).await;
             kill(cluster, &[visitor]).await;
         }
+        let second = cluster.replace(&first, &plain()).await;
         let new = cluster.add(&Program::new(|node| node.host::<Account>())).await;
         let account = new.supervised(Account::spec(String::new())).on_cluster("account").await;
         assert_eq!(account.unwrap().add(1).await, Ok(1));
-        eventually(async || [count(&first), count(&new)] == [(2, 2, Some(0)); 2]).await;
+        eventually(async || [count(&second), count(&new)] == [(2, 2, Some(0)); 2]).await;
         assert_eq!(new.statuses().len(), 2);
     });
 }
@@ -150,6 +165,33 @@ fn hosts_without_a_majority_are_not_ready_and_keep_every_key_through_a_deploy() 
     });
 }
 
+/// KJ-1.
+#[test]
+fn a_new_host_serves_beside_hosts_that_have_only_lost_nodes_without_keys() {
+    simulate(async |cluster| {
+        let program = Program::new(|node| node.host_keyed_with::<Account>(WAIT));
+        let first = cluster.add(&program).await;
+        kill(cluster, &add_nodes(cluster, 3, &plain()).await[1..]).await;
+        let new = cluster.add(&program).await;
+        assert_eq!(count(&new), (2, 5, None));
+        eventually(async || first.is_ready() && new.is_ready()).await;
+        for key in 0..KEYS {
+            assert_eq!(first.keyed::<Account>(key.to_string()).add(key).await, Ok(key));
+        }
+        assert!(new.keyed_status::<Account>().unwrap().keys > 0);
+    });
+}
+
+/// JN-2.
+#[test]
+fn a_host_does_not_wait_for_seeds_that_are_spares() {
+    simulate(async |cluster| {
+        let host = cluster.member().host_keyed_with::<Account>(WAIT).join(["127.0.0.1:9001"]);
+        let host = host.seeds_are_spares().start().await.unwrap();
+        assert_eq!(host.keyed::<Account>("anna").add(1).timeout(PATIENCE).await, Ok(1));
+    });
+}
+
 /// JN-2.
 #[test]
 fn a_first_seed_that_is_alone_does_no_work_that_waits_until_it_meets_another_seed() {
@@ -167,6 +209,8 @@ fn a_first_seed_that_is_alone_does_no_work_that_waits_until_it_meets_another_see
         let bank = first.spawn(Account::spec(String::new())).await.unwrap();
         let claim = singleton.try_claim(&first, &bank).await;
         assert!(matches!(claim, Err(ClaimError::Minority { .. })) && !first.is_ready());
+        let tables = first.extension_tables().await;
+        assert!(tables.iter().any(|table| table.title == "Keys without a majority"));
 
         let second = start(seeds[1]).await;
         eventually(async || first.is_ready() && second.is_ready()).await;

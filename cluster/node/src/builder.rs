@@ -49,6 +49,7 @@ pub struct NodeBuilder {
     mdns: bool,
     gateway: Option<std::net::SocketAddr>,
     seeds: Vec<String>,
+    seeds_are_spares: bool,
     join_timeout: Option<Duration>,
     retire_after: Option<Duration>,
     identity: Option<Identity>,
@@ -116,9 +117,9 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets how long a dead member counts against the [majority](Node::majority) before this node asks the others to
-    /// retire it (default 20 s). A node that stops asks at once. With `Duration::MAX`, it never does. Give all
-    /// nodes the same time.
+    /// Sets how long a dead member counts against the [majority](Node::majority) before it is retired, if most
+    /// members confirm its death (default 20 s). A node that stops cuts this time short. With `Duration::MAX`, only
+    /// [`Node::retire`] retires members. Give all nodes the same time.
     pub fn retire_after(mut self, time: Duration) -> Self {
         self.retire_after = Some(time);
         self
@@ -327,8 +328,19 @@ impl NodeBuilder {
         self.label(crate::placing::growth::label(capacity, labels))
     }
 
+    /// Says that the seeds usually do not run, so that work with `OnPartition::Wait` does not need them.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub fn seeds_are_spares(mut self) -> Self {
+        self.seeds_are_spares = true;
+        self
+    }
+
     pub(crate) fn take_seeds(&mut self) -> Result<Seeds, NodeError> {
-        Ok(Seeds::parse(&std::mem::take(&mut self.seeds))?)
+        let mut seeds = Seeds::parse(&std::mem::take(&mut self.seeds))?;
+        seeds.are_spares = self.seeds_are_spares;
+        Ok(seeds)
     }
 
     /// The network configuration that every peer needs, whether it is a node or an observer.

@@ -1,13 +1,14 @@
 //! Keeps the hosts in the minority of a partition from serving, if their kind has `OnPartition::Wait`.
 //!
 //! Invariants:
-//! - **KJ-1** After its start, and after it has lost sight of a host, such a node claims no shard and acknowledges no
-//!   checkpoint, until most of the counted nodes have answered it. That side goes on when the partition ends.
+//! - **KJ-1** After it has lost sight of a host, such a node claims no shard and acknowledges no checkpoint, until most
+//!   of the counted nodes have answered it. After its start, it needs that too, or the word of a host that serves.
 //! - **KJ-2** A host that leaves a minority gives its copies to the hosts that stay, or logs an error.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use futures::{StreamExt, stream};
 use mobula_actors::id::NodeId;
 use mobula_actors::{Kind, OnPartition};
@@ -20,6 +21,8 @@ use crate::protocol::{PAGE_BYTES, Request};
 use crate::sharding::{Shard, View};
 use crate::shards::Shards;
 
+pub(crate) const NO_MAJORITY: &str = "this node serves no key until it reaches most of the nodes, and after its start \
+    one that has joined or most of its seeds: check the network and the seeds, or run `mobula retire` for dead nodes";
 /// How long calls wait for the first majority of a host that has joined, since it is still connecting to the others.
 const CONNECTING_TIME: Duration = Duration::from_secs(2);
 /// The number of copies that a leaving host sends at a time.
@@ -29,41 +32,39 @@ const COPIES_AT_A_TIME: usize = 16;
 #[derive(Default)]
 pub(crate) struct Majority(Mutex<Side>);
 
-enum Side {
-    /// The host has not had a majority yet.
-    Unproven,
-    /// The latest view that needed no proof, or has got it, had these hosts.
-    Proven(Vec<NodeId>),
+#[derive(Default)]
+struct Side {
+    /// The host has not been allowed to serve yet.
+    is_new: bool,
+    /// The hosts of the latest view that needed no proof, or has got it.
+    hosts: Vec<NodeId>,
     /// The latest attempt at a proof has failed.
-    Minority,
-}
-
-impl Default for Side {
-    fn default() -> Self {
-        Self::Proven(Vec::new())
-    }
+    is_minority: bool,
 }
 
 impl Majority {
     pub(crate) fn new(on_partition: OnPartition) -> Self {
-        match on_partition {
-            OnPartition::Wait => Self(Mutex::new(Side::Unproven)),
-            _ => Self::default(),
-        }
+        Self(Mutex::new(Side { is_new: on_partition == OnPartition::Wait, ..Side::default() }))
     }
 
     pub(crate) fn is_proven(&self) -> bool {
-        matches!(*self.0.lock(), Side::Proven(_))
+        let side = self.0.lock();
+        !side.is_new && !side.is_minority
     }
 
     pub(crate) fn is_lost(&self) -> bool {
-        matches!(*self.0.lock(), Side::Minority)
+        self.0.lock().is_minority
     }
 
     /// Whether a node may do without the hosts that this view lacks (KJ-1).
     pub(crate) fn vouches_for(&self, view: &View) -> bool {
-        let Side::Proven(hosts) = &*self.0.lock() else { return false };
-        hosts.iter().all(|host| view.hosts.binary_search(host).is_ok())
+        let side = self.0.lock();
+        let lacks_none = side.hosts.iter().all(|host| view.hosts.binary_search(host).is_ok());
+        !side.is_new && !side.is_minority && lacks_none
+    }
+
+    fn is_new(&self) -> bool {
+        self.0.lock().is_new
     }
 }
 
@@ -75,7 +76,7 @@ impl<A: Kind> Shards<A> {
         let joined = Instant::now();
         while self.directory.node().is_some() {
             let has_majority = self.prove_majority().await;
-            let is_connecting = !self.majority.is_proven() && joined.elapsed() < CONNECTING_TIME;
+            let is_connecting = self.majority.is_new() && joined.elapsed() < CONNECTING_TIME;
             if !has_majority && !is_connecting && self.directory.node().is_some() {
                 self.stop_serving();
             }
@@ -88,9 +89,11 @@ impl<A: Kind> Shards<A> {
         let view = self.directory.view();
         let proof = self.directory.node().map(|node| extension::has_sure_majority(&node));
         let Some(proof) = proof.filter(|_| !view.hosts.is_empty()) else { return false };
-        let has_majority = self.majority.vouches_for(&view) || proof.await;
+        let has_majority = self.majority.vouches_for(&view)
+            || proof.await
+            || (self.majority.is_new() && self.is_welcome(&view).await);
         if has_majority {
-            *self.majority.0.lock() = Side::Proven(view.hosts.clone());
+            *self.majority.0.lock() = Side { hosts: view.hosts.clone(), ..Side::default() };
         }
         has_majority
     }
@@ -119,6 +122,18 @@ impl<A: Kind> Shards<A> {
         !view.staying.contains(&self.me) && !passed.await.contains(&None)
     }
 
+    /// Whether another host serves, and sees no host that this view lacks. It goes on although nodes without keys have
+    /// died, so a new host must take its share.
+    async fn is_welcome(&self, view: &View) -> bool {
+        let ask = |host: &NodeId| {
+            let hosts = view.hosts.clone();
+            self.ask(*host, |reply| Request::HandOver { shards: Vec::new(), hosts, reply })
+        };
+        let others = view.hosts.iter().filter(|host| **host != self.me);
+        let answers = join_all(Vec::from_iter(others.map(ask))).await;
+        answers.into_iter().any(|answer| answer.flatten().is_some())
+    }
+
     async fn pass_copy(&self, shard: Shard, heir: NodeId) -> Option<()> {
         let mut next = Some(String::new());
         while let Some(from) = next {
@@ -130,13 +145,8 @@ impl<A: Kind> Shards<A> {
     }
 
     fn stop_serving(&self) {
-        let before = std::mem::replace(&mut *self.majority.0.lock(), Side::Minority);
-        if !matches!(before, Side::Minority) {
-            tracing::error!(
-                target: "mobula::keyed", kind = A::NAME,
-                "this node serves no key until it reaches most of the nodes: check the network and its seeds, or \
-                 run `mobula retire` for nodes that are gone for good"
-            );
+        if !std::mem::replace(&mut self.majority.0.lock().is_minority, true) {
+            tracing::error!(target: "mobula::keyed", kind = A::NAME, "{NO_MAJORITY}");
         }
         self.activations.evict(|_| true);
     }

@@ -42,7 +42,7 @@ pub(crate) enum Request {
     /// Drop these shards, which are complete on two other nodes in the given terms.
     Discard { shards: Vec<(Shard, u64)>, reply: Reply<()> },
     /// Let the keys of these shards leave. The answer is the highest term that the receiver has seen, with the
-    /// keys that are not done yet, or `None` if its view disagrees.
+    /// keys that are not done yet, or `None` if its view disagrees. Without shards, this asks whether it serves.
     HandOver { shards: Vec<Shard>, hosts: Vec<NodeId>, reply: Reply<Option<(u64, Vec<Leaver>)>> },
     /// List the keys of these shards that are still leaving.
     Leavers { shards: Vec<Shard>, reply: Reply<Vec<Leaver>> },

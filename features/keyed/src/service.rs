@@ -11,12 +11,14 @@ use mobula_actors::{ActorRef, Fault, Kind, OnPartition, SpawnBoxed};
 use mobula_net::Verb;
 use mobula_node::check::Description;
 use mobula_node::keys::time_for_pipes;
-use mobula_node::{Extension, NoNode, Node, NodeBuilder, StatusTable, WeakNode, extension};
+use mobula_node::{
+    Extension, NoNode, Node, NodeBuilder, StatusTable, StatusValue, WeakNode, extension,
+};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use crate::limits::{IDLE_DEFAULT, VIEW_INTERVAL};
-use crate::majority::Majority;
+use crate::majority::{Majority, NO_MAJORITY};
 use crate::options::KeyedOptions;
 use crate::protocol::KeyedMsg;
 use crate::replica::Progress;
@@ -254,7 +256,10 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
             ["Kind", "Running", "Keys", "Copies", "Unsettled shards"],
         );
         table.push([A::NAME.into(), running, keys, copies, unsettled]);
-        vec![table]
+        let mut problem = StatusTable::new("Keys without a majority", ["Kind", "Problem"]);
+        problem.push([A::NAME.into(), StatusValue::Warning(NO_MAJORITY.into())]);
+        let is_lost = self.shards.get().is_some_and(|shards| shards.majority.is_lost());
+        [table].into_iter().chain(is_lost.then_some(problem)).collect()
     }
 
     async fn drain(&self, timeout: Duration) {

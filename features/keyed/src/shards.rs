@@ -150,6 +150,7 @@ impl<A: Kind> Shards<A> {
     fn agrees(&self, shards: &[Shard], hosts: &[NodeId]) -> bool {
         let view = self.directory.view();
         view.hosts.iter().all(|host| hosts.contains(host))
+            && (!shards.is_empty() || self.majority.vouches_for(&view))
             && shards.iter().all(|shard| view.owner(*shard) != Some(self.me))
     }
 

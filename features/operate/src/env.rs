@@ -43,6 +43,9 @@ pub(crate) fn start(builder: NodeBuilder, config: NodeConfig) -> BoxFuture<'stat
             // A program may still install a recorder of its own.
             builder = builder.with(Probes::new(address, nodes, Metrics::installed()));
         }
+        if nodes == 1 && var("MOBULA_SPARES").is_some() {
+            builder = builder.seeds_are_spares();
+        }
         // A launcher gives each of its nodes a name.
         let has_launcher = var("MOBULA_NAME").is_some();
         if has_launcher {

@@ -468,7 +468,8 @@ impl Driven {
         if state == State::Left {
             self.retirements.note_departure(node.key);
         } else if self.visitors.contains(&node) {
-            self.retirements.insert(node); // RD-2.
+            self.retirements.note_departure(node.key);
+            self.retirements.insert(node, Duration::ZERO); // RD-2.
         }
     }
 }

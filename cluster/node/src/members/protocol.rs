@@ -26,10 +26,11 @@ pub(crate) enum MemberMsg {
     KeepAlive,
     /// Asks how far the receiver is with joining.
     JoinState(Reply<JoinState>),
-    /// Asks what the receiver knows of each of these members. Nodes of 0.5.0 lack this and the next request.
-    Fates { dead: Vec<NodeId>, reply: Reply<Vec<Fate>> },
-    /// Retires the dead members that have these names.
-    Retire { names: Vec<String>, reply: Reply<Vec<NodeId>> },
+    /// Says what the sender knows of these members, and asks what the receiver does. Nodes of 0.5.0 lack this and the
+    /// next request.
+    Fates { fates: Vec<(NodeId, Fate)>, reply: Reply<Vec<Fate>> },
+    /// Retires the dead members that have this name.
+    Retire { name: String, reply: Reply<Vec<NodeId>> },
 }
 
 protocol!(MemberMsg = "mobula.members/1", cold);
@@ -41,17 +42,22 @@ impl NodeProtocol for MemberMsg {
         Ok(())
     }
 
-    async fn handle(self, _: NodeId, peers: Arc<Peers>) {
+    async fn handle(self, from: NodeId, peers: Arc<Peers>) {
         match self {
             Self::List { reply } => reply.send(peers.membership.members()),
             Self::Ping { reply } => reply.send(()),
             Self::Section { reply } => reply.send(peers.membership.section()),
             Self::KeepAlive => {}
             Self::JoinState(reply) => reply.send(peers.join_state()),
-            Self::Fates { dead, reply } => {
-                reply.send(dead.into_iter().map(|node| peers.fate_of(node)).collect());
+            Self::Fates { fates, reply } => {
+                // Scripts and commands need the right to `Retire`.
+                let is_trusted = !peers.membership.is_visitor(from);
+                let learn = |(node, fate)| {
+                    peers.learn_fate(node, if is_trusted { fate } else { Fate::Open })
+                };
+                reply.send(fates.into_iter().map(learn).collect());
             }
-            Self::Retire { names, reply } => reply.send(peers.retire_named(&names)),
+            Self::Retire { name, reply } => reply.send(peers.retire_named(&name)),
         }
     }
 }

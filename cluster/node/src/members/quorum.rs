@@ -88,9 +88,8 @@ impl Driven {
     pub(super) fn counted(&self) -> impl Iterator<Item = (NodeId, State)> {
         let all = self.gossip.members().map(|it| (NodeId { key: it.key, boot: it.boot }, it.state));
         all.filter(|(node, state)| {
-            *state != State::Left
-                && !self.visitors.contains(node)
-                && !self.retirements.contains(*node)
+            let is_retired = *state == State::Dead && self.retirements.contains(*node);
+            *state != State::Left && !is_retired && !self.visitors.contains(node)
         })
     }
 }

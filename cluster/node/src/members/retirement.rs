@@ -7,16 +7,15 @@
 //! - **RD-1** Unless an operator orders it, a member is retired only by a node that saw it die, and only if most of
 //!   the members that were counted then, and still are, consider it dead.
 //! - **RD-2** A visitor is retired when it dies, so that a node that has never met it does not count it either.
-//! - **RD-3** No other member is retired while a node of the previous release is connected.
+//! - **RD-3** No vote is held while a node of the previous release is connected.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use mobula_actors::CallError;
 use mobula_actors::id::{NodeId, PeerKey};
-use mobula_decisions::gossip::State;
 use mobula_decisions::machine::SharedSort;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -47,8 +46,8 @@ pub enum RetireError {
         "no dead member {0:?} counts against the majority: `mobula status` lists those that do"
     )]
     NotDead(String),
-    /// A node of the previous release is connected, which would go on counting the member.
-    #[error("a node of the previous release is connected: replace or stop it first")]
+    /// All nodes are of the previous release, which retires nobody.
+    #[error("all nodes are of the previous release: add one of this release first")]
     PreviousRelease,
     /// No node has accepted the request.
     #[error("no node has accepted the request: {0}")]
@@ -76,11 +75,21 @@ impl Node {
     pub async fn retire(&self, name: &str) -> Result<Vec<NodeId>, RetireError> {
         let not_dead = || RetireError::NotDead(name.to_owned());
         let peers = &self.cluster().ok_or_else(not_dead)?.peers;
-        if peers.meets_previous_release().await {
+        peers.connect_to_residents().await;
+        let mut nodes = peers.connected_residents();
+        nodes.extend(Some(peers.id).filter(|own| !peers.membership.is_visitor(*own)));
+        let order = |node: NodeId| {
+            let module = peers.module(node)?;
+            Some(async move {
+                module.call(|reply| MemberMsg::Retire { name: name.into(), reply }).await
+            })
+        };
+        let answers = join_all(nodes.into_iter().filter_map(order)).await;
+        if answers.is_empty() {
             return Err(RetireError::PreviousRelease);
         }
         let (mut retired, mut failure) = (BTreeSet::new(), None);
-        for answer in peers.order_retirement(&[name.to_owned()]).await {
+        for answer in answers {
             match answer {
                 Ok(nodes) => retired.extend(nodes),
                 Err(error) => failure = Some(error.into()),
@@ -99,7 +108,8 @@ pub(crate) enum Fate {
     /// It is alive or unknown.
     Open,
     Dead,
-    Retired,
+    /// It is retired after this time, which may be zero.
+    Retired(Duration),
 }
 
 /// What a node remembers in order to retire members.
@@ -107,15 +117,17 @@ pub(crate) enum Fate {
 pub(super) struct Retirements {
     /// When each key became a member. It has none for a member that was dead when this node first heard of it.
     arrivals: HashMap<PeerKey, Instant>,
-    /// By boot number, so that the oldest are forgotten first, as in gossip.
-    retired: BTreeSet<(u64, PeerKey)>,
+    /// When each retirement takes effect. They are ordered by boot number, so that the oldest members are forgotten
+    /// first, as in gossip.
+    retired: BTreeMap<(u64, PeerKey), Instant>,
     /// Selects the neighbours that are asked next.
     turn: usize,
 }
 
 impl Retirements {
+    /// Whether the retirement of this member has taken effect.
     pub(super) fn contains(&self, node: NodeId) -> bool {
-        self.retired.contains(&(node.boot, node.key))
+        self.time_left(node) == Some(Duration::ZERO)
     }
 
     /// A member that restarts with its key keeps the time of its first arrival.
@@ -127,17 +139,24 @@ impl Retirements {
         self.arrivals.remove(&key);
     }
 
-    pub(super) fn insert(&mut self, node: NodeId) {
-        self.note_departure(node.key);
-        self.retired.insert((node.boot, node.key));
+    /// Retires a member after `delay`, unless an earlier time is known.
+    pub(super) fn insert(&mut self, node: NodeId, delay: Duration) {
+        let Some(time) = Instant::now().checked_add(delay) else { return };
+        let known = self.retired.entry((node.boot, node.key)).or_insert(time);
+        *known = time.min(*known);
         if self.retired.len() > RETIRED_MAX {
             self.retired.pop_first();
         }
     }
+
+    fn time_left(&self, node: NodeId) -> Option<Duration> {
+        let time = self.retired.get(&(node.boot, node.key))?;
+        Some(time.saturating_duration_since(Instant::now()))
+    }
 }
 
 impl Peers {
-    /// Retires dead members, and learns of those that others have retired, until the node stops.
+    /// Puts deaths to the vote, and learns of the retirements that others know, until the node stops.
     pub(crate) async fn keep_retiring(self: Arc<Self>) {
         while !self.membership.is_fenced() {
             self.each_second.notified().await;
@@ -147,28 +166,28 @@ impl Peers {
             self.learn_of_retirements().await;
             let age = |node: &NodeId| (node.boot, node.key);
             let older = self.other_residents().iter().filter(|it| age(it) < age(&self.id)).count();
-            let wait = self.membership.retire_after.saturating_add(STAGGER * older as u32);
-            self.retire_by_vote(wait).await;
+            self.hold_vote(STAGGER * older as u32).await;
         }
     }
 
-    /// Retires dead members ahead of their time, because the vote of this node may be needed and is about to go.
+    /// Retires dead members ahead of their time, since the majority is about to lose this node, and passes on all
+    /// retirements that this node knows.
     pub(crate) async fn retire_before_leaving(&self) {
-        if self.membership.is_fenced() || self.membership.retire_after == Duration::MAX {
+        if self.membership.is_fenced() || self.membership.is_visitor(self.id) {
             return;
         }
-        let retired = self.retire_by_vote(Duration::ZERO).await;
-        if !retired.is_empty() {
-            // A node that misses this learns it from the others.
-            self.order_retirement(&Vec::from_iter(retired.iter().map(NodeId::to_string))).await;
+        self.hold_vote(Duration::ZERO).await;
+        let mut dead = Vec::from_iter(self.membership.members().iter().map(|member| member.node));
+        dead.retain(|node| matches!(self.fate_of(*node), Fate::Retired(_)));
+        if !dead.is_empty() {
+            dead.iter().for_each(|node| self.note_retired(*node, Duration::ZERO));
+            self.exchange_fates(&self.connected_residents(), &dead).await;
         }
     }
 
     /// Asks a few neighbours which of the dead members are retired.
     pub(super) async fn learn_of_retirements(&self) {
-        let dead = self.membership.majority().dead;
-        let mut informants = self.other_residents();
-        informants.retain(|node| self.link(*node).is_some_and(|it| !it.is_of_previous_release()));
+        let (dead, mut informants) = (self.membership.majority().dead, self.connected_residents());
         if dead.is_empty() || informants.is_empty() {
             return;
         }
@@ -179,123 +198,136 @@ impl Peers {
         };
         informants.rotate_left(turn);
         informants.truncate(INFORMANTS_MAX);
-        for fates in join_all(informants.iter().map(|node| self.ask_fates(*node, &dead))).await {
-            let retired = dead.iter().zip(fates).filter(|(_, fate)| *fate == Fate::Retired);
-            retired.for_each(|(node, _)| self.note_retired(*node));
-        }
+        self.exchange_fates(&informants, &dead).await;
     }
 
-    pub(super) fn fate_of(&self, node: NodeId) -> Fate {
-        if self.membership.driven().retirements.contains(node) {
-            Fate::Retired
-        } else if self.membership.is_gone(node) {
-            Fate::Dead
-        } else {
-            Fate::Open
+    /// Takes note of what another node knows of a member, and returns what this one knows then.
+    pub(super) fn learn_fate(&self, node: NodeId, theirs: Fate) -> Fate {
+        if let Fate::Retired(delay) = theirs {
+            self.note_retired(node, delay);
         }
+        self.fate_of(node)
     }
 
-    /// Retires the dead members that have one of these names, and returns them.
-    pub(super) fn retire_named(&self, names: &[String]) -> Vec<NodeId> {
+    /// Retires the dead members that have this name at once, and returns them.
+    pub(super) fn retire_named(&self, name: &String) -> Vec<NodeId> {
         let mut dead = self.membership.majority().dead;
         dead.retain(|node| {
-            let own = [self.membership.name_of(*node), node.key.to_string(), node.to_string()];
-            own.iter().any(|name| names.contains(name))
+            [self.membership.name_of(*node), node.key.to_string(), node.to_string()].contains(name)
         });
-        dead.iter().for_each(|node| self.note_retired(*node));
+        for node in &dead {
+            tracing::info!(target: "mobula::node", %node, name, "an operator has retired a dead member");
+            self.note_retired(*node, Duration::ZERO);
+        }
         dead
     }
 
-    /// Retires, one at a time and in the order of their deaths, the members that this node saw die at least `wait`
-    /// ago, if they get enough votes (RD-1). Returns them.
-    async fn retire_by_vote(&self, wait: Duration) -> Vec<NodeId> {
-        let mut deaths = self.witnessed_deaths();
+    /// Asks all residents about the deaths that this node saw at least `wait` ago, and judges them one at a time
+    /// (RD-1). The vote does not wait for the time of the retirement, since voters may die meanwhile.
+    async fn hold_vote(&self, wait: Duration) {
+        let (mut deaths, retire_after) = (self.open_deaths(), self.membership.retire_after);
         deaths.retain(|(time, _)| time.elapsed() >= wait);
         deaths.truncate(VOTES_MAX);
         let others = self.other_residents();
-        let living = BTreeSet::from_iter(others.iter().map(|node| node.key));
-        let is_promising = deaths.iter().any(|(time, _)| self.are_most(&living, *time));
-        if !is_promising
-            || self.membership.is_visitor(self.id)
-            || self.meets_previous_release().await
-        {
-            return Vec::new();
+        let is_promising = deaths.iter().any(|(time, _)| self.are_most(&others, *time));
+        let may_vote = retire_after < Duration::MAX && !self.membership.is_visitor(self.id);
+        if !is_promising || !may_vote || self.is_connected_to_previous_release() {
+            return;
         }
+        // Only a connection tells the release of a node.
+        self.connect_to_residents().await;
+        if self.is_connected_to_previous_release() {
+            return;
+        }
+        let voters = self.connected_residents();
         let dead = Vec::from_iter(deaths.iter().map(|(_, node)| *node));
-        let answers = join_all(others.iter().map(|node| self.ask_fates(*node, &dead))).await;
-        let mut retired = Vec::new();
+        let answers = self.exchange_fates(&voters, &dead).await;
         for (index, (time, node)) in deaths.into_iter().enumerate() {
             let confirms = |fates: &[Fate]| fates.get(index).is_some_and(|it| *it != Fate::Open);
-            let voters = others.iter().zip(&answers).filter(|(_, fates)| confirms(fates));
-            if self.are_most(&voters.map(|(voter, _)| voter.key).collect(), time) {
-                self.note_retired(node);
-                retired.push(node);
+            let votes = voters.iter().zip(&answers).filter(|(_, fates)| confirms(fates));
+            if self.are_most(&Vec::from_iter(votes.map(|(voter, _)| *voter)), time) {
+                let name = self.membership.name_of(node);
+                tracing::info!(target: "mobula::node", %node, name, "most members have confirmed a death, so the member is retired {retire_after:?} after it");
+                self.note_retired(node, retire_after.saturating_sub(time.elapsed()));
             }
         }
-        retired
     }
 
-    /// The dead members that this node counts and has seen die, the earliest first.
-    fn witnessed_deaths(&self) -> Vec<(Instant, NodeId)> {
-        let (dead, driven) = (self.membership.majority().dead, self.membership.driven());
-        let with_time = |node: NodeId| Some((driven.gone.get(&node)?.1, node));
-        let mut deaths = Vec::from_iter(dead.into_iter().filter_map(with_time));
+    /// The deaths that this node has seen and that are not confirmed yet, the earliest first.
+    fn open_deaths(&self) -> Vec<(Instant, NodeId)> {
+        let mut dead = self.membership.majority().dead;
+        dead.retain(|node| self.fate_of(*node) == Fate::Dead);
+        let gone = &self.membership.driven().gone;
+        let mut deaths = Vec::from_iter(dead.iter().filter_map(|it| Some((gone.get(it)?.1, *it))));
         deaths.shared_sort();
         deaths
     }
 
-    /// Whether this node and `voters` are most of the counted members that had arrived by the time of a death.
-    fn are_most(&self, voters: &BTreeSet<PeerKey>, death: Instant) -> bool {
-        let driven = self.membership.driven();
-        let had_arrived = |key| driven.retirements.arrivals.get(key).is_none_or(|at| *at <= death);
-        let counted = Vec::from_iter(driven.counted().map(|(node, _)| node.key));
-        let electorate = counted.iter().filter(|key| had_arrived(*key));
-        let votes = 1 + electorate.clone().filter(|key| voters.contains(*key)).count();
-        2 * votes > 1 + electorate.count()
+    /// Whether this node and `voters` are most of the electorate of a death.
+    fn are_most(&self, voters: &[NodeId], death: Instant) -> bool {
+        let (voters, driven) = (BTreeSet::from_iter(voters), self.membership.driven());
+        let mut electorate = Vec::from_iter(driven.counted().map(|(node, _)| node));
+        electorate.retain(|node| {
+            let arrival = driven.retirements.arrivals.get(&node.key);
+            arrival.is_none_or(|time| *time <= death)
+                && driven.retirements.time_left(*node).is_none()
+        });
+        let votes = electorate.iter().filter(|node| voters.contains(node)).count();
+        2 * (1 + votes) > 1 + electorate.len()
     }
 
-    /// A node that does not answer confirms nothing.
-    async fn ask_fates(&self, node: NodeId, dead: &[NodeId]) -> Vec<Fate> {
-        let Some(module) = self.module(node) else { return Vec::new() };
-        let asked = module.call(|reply| MemberMsg::Fates { dead: dead.to_vec(), reply });
-        asked.timeout(ANSWER_WITHIN).await.unwrap_or_default()
-    }
-
-    async fn order_retirement(&self, names: &[String]) -> Vec<Result<Vec<NodeId>, CallError>> {
-        let modules = self.membership.residents().into_iter().filter_map(|node| self.module(node));
-        let order = async |module: mobula_actors::ActorRef<MemberMsg>| {
-            let ordered = module.call(|reply| MemberMsg::Retire { names: names.to_vec(), reply });
-            ordered.timeout(ANSWER_WITHIN).await
+    /// Tells other nodes what this one knows of the `dead`, and returns what each of them knows. That is nothing
+    /// for a node that does not answer.
+    async fn exchange_fates(&self, nodes: &[NodeId], dead: &[NodeId]) -> Vec<Vec<Fate>> {
+        let own = Vec::from_iter(dead.iter().map(|node| (*node, self.fate_of(*node))));
+        let ask = async |node: NodeId| {
+            let module = self.module(node)?;
+            let asked = module.call(|reply| MemberMsg::Fates { fates: own.clone(), reply });
+            asked.timeout(ANSWER_WITHIN).await.ok()
         };
-        join_all(modules.map(order)).await
+        let answers = join_all(nodes.iter().copied().map(ask)).await;
+        let answers = Vec::from_iter(answers.into_iter().map(Option::unwrap_or_default));
+        for (node, fate) in answers.iter().flat_map(|fates| dead.iter().zip(fates)) {
+            self.learn_fate(*node, *fate);
+        }
+        answers
     }
 
-    /// Connects to all residents, since only a connection tells the release (RD-3).
-    async fn meets_previous_release(&self) -> bool {
+    fn fate_of(&self, node: NodeId) -> Fate {
+        let time_left = self.membership.driven().retirements.time_left(node);
+        match time_left {
+            Some(time_left) => Fate::Retired(time_left),
+            None if self.membership.is_gone(node) => Fate::Dead,
+            None => Fate::Open,
+        }
+    }
+
+    fn note_retired(&self, node: NodeId, delay: Duration) {
+        let mut driven = self.membership.driven();
+        driven.retirements.insert(node, delay);
+        // The key may have returned meanwhile.
+        if driven.gossip.member(node.key).is_none_or(|member| member.state.is_gone()) {
+            driven.retirements.note_departure(node.key);
+        }
+    }
+
+    async fn connect_to_residents(&self) {
         let mut missing = self.other_residents();
         missing.retain(|node| !self.ensure_link(*node));
         let are_linked = || missing.iter().all(|node| self.link(*node).is_some());
         // A node that cannot be reached has no vote either.
         let _ = timeout(ANSWER_WITHIN, self.until(are_linked)).await;
-        let mut links = self.linked().into_iter().filter_map(|node| self.link(node));
-        links.any(|link| link.is_of_previous_release())
     }
 
-    fn note_retired(&self, node: NodeId) {
-        let mut driven = self.membership.driven();
-        // It may have returned, or have been retired, while this node waited for answers.
-        let member = driven.gossip.member(node.key);
-        let is_dead = member.is_some_and(|it| it.boot == node.boot && it.state == State::Dead);
-        if !is_dead || driven.retirements.contains(node) {
-            return;
-        }
-        driven.retirements.insert(node);
-        let is_witness = driven.gone.contains_key(&node);
-        drop(driven);
-        if is_witness {
-            let name = self.membership.name_of(node);
-            tracing::info!(target: "mobula::node", %node, name, "a dead member is retired, and no longer counts against the majority");
-        }
-        self.changed.notify_waiters();
+    /// The other residents of this release to which there is a connection.
+    fn connected_residents(&self) -> Vec<NodeId> {
+        let mut residents = self.other_residents();
+        residents.retain(|node| self.link(*node).is_some_and(|it| !it.is_of_previous_release()));
+        residents
+    }
+
+    fn is_connected_to_previous_release(&self) -> bool {
+        let mut links = self.linked().into_iter().filter_map(|node| self.link(node));
+        links.any(|link| link.is_of_previous_release())
     }
 }

@@ -34,6 +34,8 @@ pub(crate) struct Seeds {
     resolved: Vec<Vec<String>>,
     /// The key of the first seed, if it was given with one.
     first_key: Option<PeerKey>,
+    /// The seeds are spare hosts, which usually do not run.
+    pub(crate) are_spares: bool,
 }
 
 /// A host and a port.
@@ -224,7 +226,7 @@ impl Peers {
         let driven = self.membership.driven();
         let living = driven.gossip.members().filter(|member| !member.state.is_gone());
         let living = Vec::from_iter(living.map(|member| (member.key, member.address)));
-        driven.seeds.are_mostly_among(&addresses, &living)
+        driven.seeds.are_spares || driven.seeds.are_mostly_among(&addresses, &living)
     }
 
     /// The addresses of the members that are living or connected, without their keys. That of any other
