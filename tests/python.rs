@@ -38,8 +38,8 @@ macro_rules! modules {
 /// Tasks and actors. Their packages are in `python/tests/requirements-quick.txt`.
 mod quick {
     modules! {
-        test_actor test_actors test_backend test_capacity test_cluster test_executor test_lending
-        test_lifetimes test_pack test_programs
+        test_actor test_actor_states test_actors test_backend test_capacity test_cluster
+        test_executor test_lending test_lifetimes test_pack test_programs
         test_segments test_supervised test_tasks test_topics test_wire
     }
 

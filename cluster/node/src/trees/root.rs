@@ -276,7 +276,8 @@ impl Placer {
             claimed => claimed,
         };
         if let Err(Minority { seen, known }) = trees.peers.most_are_there().await {
-            let others = "the others may already have this tree: try again when most nodes answer";
+            let others = "the others may already have this tree: try again when most nodes answer, or run \
+                          `mobula retire` for those that are gone for good";
             let why = format!("its node reaches {seen} of {known} nodes, and {others}");
             return Err(SuperviseError::Bound(why));
         }
