@@ -1,6 +1,6 @@
 //! A request that crashes an actor again and again does not cost it its stored state.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mobula::node::StatusValue;
 use mobula::node::limits::{RETENTION, SUPERVISED_RESTARTS};
@@ -53,6 +53,24 @@ fn a_supervised_actor_only_pauses_at_the_default_limit() {
         }
         assert_eq!(till.add(1).timeout(PATIENCE).await, Ok(901));
         assert_eq!(node.retained_states().await, Ok(Vec::new()));
+    });
+}
+
+#[test]
+fn a_drain_does_not_wait_for_the_pause_of_a_supervised_actor() {
+    Simulation::new().seeds(0..1).repeat_first(0).run(async |cluster| {
+        let program = Program::new(|node| node.host::<Till>());
+        let (home, host) = (cluster.add(&Program::new(|it| it)).await, cluster.add(&program).await);
+        let till = home.supervised(Till::default()).anywhere().await.unwrap();
+        assert_eq!(till.add(900).await, Ok(900));
+        // Each pause is twice as long as the one before.
+        for _ in 0..5 * (SUPERVISED_RESTARTS + 1) {
+            assert!(till.crash().timeout(PATIENCE).await.unwrap().is_err());
+        }
+        let began = Instant::now();
+        cluster.replace(&host, &program).await;
+        assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+        assert_eq!(till.add(1).timeout(PATIENCE).await, Ok(901));
     });
 }
 

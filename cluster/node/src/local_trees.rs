@@ -22,6 +22,11 @@ impl LocalTrees {
         self.0.lock().clone()
     }
 
+    #[cfg(feature = "net")]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     pub(crate) fn take(&self) -> Vec<Tree> {
         std::mem::take(&mut self.0.lock())
     }

@@ -15,6 +15,9 @@ from .._runtime.frames import Buffer
 from .._runtime.notes import warn
 from . import state
 
+#: So many attributes begin with these that only a name can show which one holds an argument.
+INITIAL_VALUES = (None, False, True, 0, 1, "")
+
 
 class Arguments:
     """The arguments of a constructor by their names. Only those of a declared actor can change."""
@@ -31,7 +34,8 @@ class Arguments:
                 continue
             holders = [it for it in constructed if constructed[it] is value]
             # Small numbers and flags are the same objects in unrelated attributes.
-            holders = [it for it in holders if it.lstrip("_") == name] or holders
+            named = [it for it in holders if it.lstrip("_") == name]
+            holders = named if named or any(value is it for it in INITIAL_VALUES) else holders
             is_kept = any(_checksum(restored.get(it)) == _checksum(value) for it in holders)
             # A class that chooses its state has probably left out what it derives from an argument.
             if not is_kept and (holders or not state.has_getstate(type(instance))):

@@ -155,7 +155,7 @@ class Resident:
         timers = self.later_timers.copy().items()
         for name, count in Counter(name for timer, name in timers if not timer._is_cancelled).items():
             dropped = f"the timer for `{name}`" if count == 1 else f"{count} timers for `{name}`"
-            remedy = "the next run needs a `__setstate__` that sets its timers again"
+            remedy = "make sure that `__setstate__` sets the timers again in the next run"
             warn(f"a move of {type(self.instance).__name__} drops {dropped}: {remedy}")
 
     async def _finish(self, number: int, function: Any, running: Awaitable[Any]) -> Any:

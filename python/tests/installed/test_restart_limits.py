@@ -104,3 +104,15 @@ class RestartLimits(Nodes):
         (state,) = json.loads(self.operate("retained", "--json"))["retained"]
         self.operate("retained", "--delete", state["tree"], state["child"])
         self.assertEqual((self.retained(), get(ledger.add.remote(1))), ([], 2))
+
+    def test_nothing_is_retained_of_an_actor_without_state(self):
+        @mobula.actor
+        class Echo:
+            def crash(self):
+                os.kill(os.getpid(), SIGKILL)
+
+        echo = Echo.options(name="echo", detached=True, restarts=1).remote()
+        for _ in range(2):
+            self.assertRaises(mobula.MobulaError, get, echo.crash.remote())
+        eventually(lambda: has_ended("echo"))
+        self.assertEqual(self.retained(), [])

@@ -84,12 +84,15 @@ impl Trees {
         }
     }
 
-    /// Warns once if an actor names a tree that exists with another spec than it has.
+    /// Warns once if an actor names a tree that exists with another spec than it has, and than this node declares.
     pub(super) async fn compare_to(&self, root: NodeId, name: &str, spec: &StoredSpec) {
         let Some(current) = self.known_spec(root, name).await else { return };
         let changes = current.changes(spec, |_| Elements::InAnyOrder);
-        let only_asks = spec.parts.children.is_empty();
-        if !changes.is_empty() && !only_asks && self.misnamed.lock().insert(name.to_owned()) {
+        let declared = self.declarations.0.lock().get(name).map(|it| it.spec.clone());
+        let is_harmless = changes.is_empty()
+            || spec.parts.children.is_empty()
+            || declared.is_some_and(|it| it.changes(spec, |_| Elements::InAnyOrder).is_empty());
+        if !is_harmless && self.misnamed.lock().insert(name.to_owned()) {
             tracing::warn!(
                 target: "mobula::node", tree = name,
                 "an actor names a running tree with a spec that differs, which is ignored: find a child with \

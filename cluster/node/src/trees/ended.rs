@@ -14,9 +14,10 @@ use mobula_supervision::{PreviousChild, Tree};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::access::code::is_code_kind;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
-use crate::trees::records::state_of;
+use crate::trees::records::{NO_STATE, state_of};
 use crate::trees::retained::{RETENTION, RetainedState};
 use crate::trees::stored_spec::StoredSpec;
 
@@ -93,7 +94,7 @@ impl Trees {
         council: Option<(Arc<StoredSpec>, u64)>,
     ) {
         let states = tree.take_last_checkpoints();
-        if !states.is_empty() {
+        if states.iter().any(|(_, kind, state)| !is_code_kind(kind) || state != NO_STATE) {
             self.losses.show(
                 &name,
                 "has ended after too many restarts: `mobula retained` lists its state",

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::routing::roots::TreeKey;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
-use crate::trees::records::has_checkpoints;
+use crate::trees::records::{has_checkpoints, has_state};
 use crate::{StatusTable, StatusValue};
 
 /// The number of losses that a node keeps for the dashboard.
@@ -87,7 +87,7 @@ impl Trees {
     pub(super) fn report_last_copy(&self, id: &CouncilId) {
         let lives = |node: &NodeId| self.peers.membership.is_living(*node);
         let is_last = |council: &Council<NodeId>| {
-            has_checkpoints(council)
+            has_state(council)
                 && !council.could_elect(lives)
                 && !council.concerns().iter().any(|node| *node != self.peers.id && lives(node))
         };
@@ -110,7 +110,7 @@ impl Trees {
             // This member has missed that the council went on without it.
             return self.councils.resign(id);
         }
-        if self.councils.read(id, has_checkpoints) == Some(true) {
+        if self.councils.read(id, has_state) == Some(true) {
             let what = "may have lost its state of the last moments: too many of the nodes that stored it are \
                         gone, so it continues from the newest checkpoints that survive";
             self.losses.report(&id.name, what);

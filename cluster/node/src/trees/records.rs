@@ -25,6 +25,8 @@ const ADDED: &str = "added/";
 const IDENTITY: &str = "child/";
 /// The same for their checkpoints.
 const STATE: &str = "state/";
+/// The checkpoint of a Python actor without state. It only shows that the constructor has once succeeded.
+pub(super) const NO_STATE: &[u8] = &[0, 0];
 /// The key of the time at which the tree was founded.
 const FOUNDED: &str = "founded";
 
@@ -70,6 +72,12 @@ pub(super) fn encoded(record: &impl Serialize) -> Bytes {
 /// Whether a council stores a checkpoint of a child, or retains one.
 pub(super) fn has_checkpoints(council: &Council<NodeId>) -> bool {
     council.facts(STATE).chain(council.facts(RETAINED)).next().is_some()
+}
+
+/// Whether one of those checkpoints has anything that could be lost.
+pub(super) fn has_state(council: &Council<NodeId>) -> bool {
+    let is_python = has_code(council.charter());
+    council.facts(STATE).chain(council.facts(RETAINED)).any(|it| !is_python || it != NO_STATE)
 }
 
 /// Whether these records name a child of a code kind, or retain the checkpoint of one.

@@ -183,11 +183,10 @@ impl Trees {
         }
     }
 
-    /// Ends the pauses of the roots here if a node has begun to drain, since a paused child cannot move.
+    /// Ends the pauses of the trees here if a node has begun to drain, since a paused child cannot move.
     /// `known` has the nodes that were draining at the previous call.
     pub(super) fn end_pauses_for_drains(&self, known: &mut BTreeSet<NodeId>) {
-        let roots = self.councils.roots();
-        if roots.is_empty() {
+        if self.started.is_empty() {
             return;
         }
         let members = self.peers.members().into_iter();
@@ -195,7 +194,7 @@ impl Trees {
         if std::mem::replace(known, draining).is_superset(known) {
             return;
         }
-        for tree in roots.iter().filter_map(|root| root.tree().cloned()) {
+        for tree in self.started.all() {
             self.peers.system.runtime().spawn_boxed(async move {
                 tree.end_pause().await;
             });
