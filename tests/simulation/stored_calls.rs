@@ -49,7 +49,10 @@ async fn new_trees_start(cluster: &SimulatedCluster) {
 #[test]
 fn fifty_machines_are_replaced_without_a_loss_and_new_trees_start() {
     simulate(1, async |cluster| {
-        let ledger = open(cluster, 3, Books::Both(Wait)).await;
+        // The test below keeps the default, with which this one takes three times as long.
+        let program = Books::Both(Wait).program(|node| node.retire_after(Duration::from_secs(2)));
+        add_nodes(cluster, 3, &program).await;
+        let ledger = Ledger::open(cluster, Books::Both(Wait)).await;
         ledger.audit(Losses::None, cluster.disturb_one_at_a_time(&[Replace], 50)).await;
         new_trees_start(cluster).await;
     });
