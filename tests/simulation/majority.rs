@@ -91,6 +91,22 @@ fn only_the_larger_side_of_a_partition_retires_the_other_and_goes_on_when_they_m
     });
 }
 
+/// RD-4.
+#[test]
+fn retired_members_end_when_the_sides_meet_although_the_majority_has_shrunk_to_one_node() {
+    simulate(async |cluster| {
+        let nodes = add_nodes(cluster, 5, &plain()).await;
+        let outage = cluster.silence(&nodes[..2]);
+        eventually(async || nodes[2..].iter().all(|it| count(it) == (3, 3, Some(1)))).await;
+        cluster.drain(&nodes[2]).await;
+        cluster.drain(&nodes[3]).await;
+        drop(outage);
+        eventually(async || nodes[..2].iter().all(Node::is_fenced) || nodes[4].is_fenced()).await;
+        sleep(RETIRE_AFTER_DEFAULT).await;
+        assert!(!nodes[4].is_fenced());
+    });
+}
+
 #[test]
 fn a_node_that_leaves_cuts_the_time_short() {
     simulate(async |cluster| {

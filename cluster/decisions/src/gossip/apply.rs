@@ -115,6 +115,7 @@ impl<P: Peer> Swim<P> {
         let (old_boot, lived) = (old.boot(), !old.state.is_gone());
         self.drop_questions(key);
         self.side.verdicts.remove(&key);
+        self.side.retired.remove(&key);
         if lived {
             out.push(Output::Event(Event::Dead { key, boot: old_boot }));
         }

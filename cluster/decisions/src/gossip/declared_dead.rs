@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::hearsay::IN_DOUBT_FOR;
 use super::member::State;
 use super::message::{Body, Frame, Status, Update};
+use super::side::RETIREMENT_WEIGHT;
 use super::swim::Swim;
 use super::{Event, Output, Peer};
 use crate::machine::Time;
@@ -39,6 +40,8 @@ pub(super) struct DeathReport {
     /// Whether its side is larger than that of this node, and since when that has not changed.
     is_larger: bool,
     compared: Time,
+    /// Whether its side has retired this node.
+    has_retired: bool,
 }
 
 impl DeathReport {
@@ -128,7 +131,14 @@ impl<P: Peer> Swim<P> {
     /// Stores the report of a connected peer whose side has `theirs` members.
     fn note_report(&mut self, now: Time, from: P, theirs: u32) -> Option<DeathReport> {
         let boot = self.connections.get(&from)?.boot;
-        let first = DeathReport { boot, since: now, said: now, is_larger: false, compared: now };
+        let first = DeathReport {
+            boot,
+            since: now,
+            said: now,
+            is_larger: false,
+            compared: now,
+            has_retired: false,
+        };
         if !self.is_accused_by(now, from) {
             self.death_reports.insert(from, first);
         }
@@ -138,6 +148,7 @@ impl<P: Peer> Swim<P> {
             (report.is_larger, report.compared) = (is_larger, now);
         }
         report.said = now;
+        report.has_retired = theirs >= RETIREMENT_WEIGHT;
         Some(*report)
     }
 
@@ -172,7 +183,9 @@ impl<P: Peer> Swim<P> {
         // Restarted nodes connect to both sides, so the reports may never become a majority.
         let larger = reports.clone().filter(|(_, report)| report.is_larger && report.is_settled());
         // A node that is alone waits for no second report: a newcomer may be the only one to which it looks smaller.
-        let needed = if self.count_side(now) == 1 { 1 } else { 2 };
+        // Neither does a minority that was retired, since the majority may have shrunk to one node.
+        let is_retired = larger.clone().any(|(_, it)| it.has_retired) && self.lacks_majority();
+        let needed = if self.count_side(now) == 1 || is_retired { 1 } else { 2 };
         reports.count() >= majority || larger.count() >= needed
     }
 

@@ -159,6 +159,14 @@ impl<P: Peer> Gossip<P> {
         }
     }
 
+    /// Notes that a majority has confirmed the death of a member. If it was only cut off, it ends when the two meet,
+    /// even if its side has become the larger one. Ignored unless the member is dead.
+    pub fn retire(&mut self, key: P) {
+        if self.member(key).is_some_and(|member| member.state == State::Dead) {
+            self.swim.side.retired.insert(key);
+        }
+    }
+
     /// The state of another member.
     #[must_use]
     pub fn member(&self, key: P) -> Option<MemberView<'_, P>> {

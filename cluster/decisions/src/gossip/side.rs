@@ -5,12 +5,18 @@
 //! are missing. So it pings every member when a verdict is near, and counts those that answer. A
 //! verdict of a minority keeps that count, because the sides mix when the partition heals.
 
+use std::collections::BTreeSet;
+
 use super::connection::Connection;
 use super::hearsay::IN_DOUBT_FOR;
+use super::member::State;
 use super::message::{Body, plain};
 use super::swim::Swim;
 use super::{Output, Peer};
 use crate::machine::{SharedMap, Time};
+
+/// What a side adds to its size against a member that it has retired. No cluster is this large.
+pub(super) const RETIREMENT_WEIGHT: u32 = 1 << 30;
 
 #[derive(Debug)]
 pub(super) struct SideCount<P> {
@@ -21,17 +27,31 @@ pub(super) struct SideCount<P> {
     kept_until: Time,
     /// That count for each dead member, at the time of its death.
     pub(super) verdicts: SharedMap<P, u32>,
+    /// The dead members whose death a majority has confirmed.
+    pub(super) retired: BTreeSet<P>,
 }
 
 impl<P> SideCount<P> {
     pub(super) fn new() -> Self {
-        Self { ping_at: Time(0), smallest: None, kept_until: Time(0), verdicts: SharedMap::new() }
+        Self {
+            ping_at: Time(0),
+            smallest: None,
+            kept_until: Time(0),
+            verdicts: SharedMap::new(),
+            retired: BTreeSet::new(),
+        }
     }
 }
 
 impl<P: Peer> Swim<P> {
-    /// The size of this node's side in a dispute with `peer`.
+    /// The weight of this node's side in a dispute with `peer`. A side that has retired the peer may have served as the
+    /// majority, so it must remain even if it has shrunk since.
     pub(super) fn side_against(&self, now: Time, peer: P) -> u32 {
+        let weight = if self.side.retired.contains(&peer) { RETIREMENT_WEIGHT } else { 0 };
+        self.size_against(now, peer).saturating_add(weight)
+    }
+
+    fn size_against(&self, now: Time, peer: P) -> u32 {
         if self.is_large() || self.reach.is_some() {
             return self.estimated_side();
         }
@@ -39,6 +59,12 @@ impl<P: Peer> Swim<P> {
         let is_hearsay = self.is_newcomer(now) && self.considers_dead(peer);
         let at_verdict = self.side.verdicts.get(&peer).copied().or_else(|| is_hearsay.then_some(1));
         self.count_side(now).min(at_verdict.unwrap_or(u32::MAX))
+    }
+
+    /// Whether at least half of the members that are not retired are dead.
+    pub(super) fn lacks_majority(&self) -> bool {
+        let dead = self.table.iter().filter(|(_, member)| member.state == State::Dead).count();
+        dead.saturating_sub(self.side.retired.len()) >= self.living_count()
     }
 
     pub(super) fn watch_side(&mut self, now: Time, out: &mut Vec<Output<P>>) {

@@ -345,6 +345,7 @@ impl<P: Peer> Swim<P> {
         oldest.is_some_and(|(_, key)| {
             self.table.remove(key);
             self.side.verdicts.remove(&key);
+            self.side.retired.remove(&key);
             true
         })
     }

@@ -8,6 +8,7 @@
 //!   the members that were counted then, and still are, consider it dead.
 //! - **RD-2** A visitor is retired when it dies, so that a node that has never met it does not count it either.
 //! - **RD-3** No vote is held while a node of the previous release is connected.
+//! - **RD-4** A retired member that was only cut off ends when the sides meet, whichever side is larger by then.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -160,6 +161,7 @@ impl Peers {
     pub(crate) async fn keep_retiring(self: Arc<Self>) {
         while !self.membership.is_fenced() {
             self.each_second.notified().await;
+            self.tell_gossip_of_retirements();
             if self.membership.majority().dead.is_empty() {
                 continue;
             }
@@ -308,6 +310,19 @@ impl Peers {
         // The key may have returned meanwhile.
         if driven.gossip.member(node.key).is_none_or(|member| member.state.is_gone()) {
             driven.retirements.note_departure(node.key);
+        }
+        drop(driven);
+        self.tell_gossip_of_retirements();
+    }
+
+    /// RD-4. Visitors are left out, since a minority retires them too.
+    fn tell_gossip_of_retirements(&self) {
+        let mut driven = self.membership.driven();
+        let members = driven.gossip.members().map(|it| NodeId { key: it.key, boot: it.boot });
+        let is_retired =
+            |node: &NodeId| driven.retirements.contains(*node) && !driven.visitors.contains(node);
+        for node in Vec::from_iter(members.filter(is_retired)) {
+            driven.gossip.retire(node.key);
         }
     }
 
