@@ -82,9 +82,10 @@ fn nothing_is_lost_in_partitions_of_one_node() {
     simulate(3, async |cluster| one_at_a_time(cluster, Books::Both(Wait), &[Partition], 4).await);
 }
 
-/// Each call of `disturb` is so short that it has one partition, of one or two nodes.
+/// Each call of `disturb` is so short that it has one partition, of one or two nodes. A root with half of its council
+/// confirms checkpoints, and may then lose the tie between the sides.
 #[test]
-fn a_tree_loses_nothing_in_partitions_that_do_not_overlap() {
+fn a_tree_reports_what_it_loses_in_an_even_partition() {
     simulate(12, async |cluster| {
         let ledger = open(cluster, 4, Books::Tree).await;
         let partitions = async {
@@ -92,7 +93,7 @@ fn a_tree_loses_nothing_in_partitions_that_do_not_overlap() {
                 cluster.disturb(&[Partition], Duration::from_secs(1)).await;
             }
         };
-        ledger.audit(Losses::None, partitions).await;
+        ledger.audit(Losses::Reported, partitions).await;
     });
 }
 
@@ -153,6 +154,16 @@ fn nothing_is_lost_if_a_node_is_cut_off_loses_its_connections_and_dies() {
             sleep(Duration::from_secs(15)).await;
         };
         ledger.audit(Losses::None, faults).await;
+    });
+}
+
+/// KO-2. Nodes that restart at once get their old shards, and only the others know that those have existed.
+#[test]
+fn hosts_that_restart_together_report_the_keys_that_they_have_lost() {
+    simulate(6, async |cluster| {
+        let ledger = open(cluster, 4, Books::Keys(Wait)).await;
+        let faults = cluster.disturb(&[Disturbance::Kill], Duration::from_secs(25));
+        ledger.audit(Losses::Reported, faults).await;
     });
 }
 

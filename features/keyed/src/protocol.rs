@@ -54,6 +54,19 @@ pub(crate) enum Request {
     Delete { key: String, reply: Reply<Deletion> },
     /// Keep these entries for the next owner, whoever that is. Nodes of 0.5.0 lack this request.
     Keep { shard: Shard, entries: Vec<(String, Entry)>, reply: Reply<()> },
+    /// Say what is known of each of these shards. Nodes of 0.5.0 lack this request.
+    Traces { shards: Vec<Shard>, reply: Reply<Vec<Trace>> },
+}
+
+/// What a host knows of the state of a shard, from the least to the most.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Trace {
+    #[default]
+    None,
+    /// It was told that two other hosts have the shard.
+    Elsewhere,
+    /// It has owned the shard or been its backup, and has not been told to drop its copy.
+    Copy,
 }
 
 /// A key whose actor, checkpoint or messages are still on a previous owner of its shard.

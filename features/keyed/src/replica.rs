@@ -12,7 +12,7 @@ use mobula_actors::id::NodeId;
 
 use crate::agenda::Agenda;
 use crate::keeper::KeyCheckpoints;
-use crate::protocol::{Entry, Millis, Page, Version};
+use crate::protocol::{Entry, Millis, Page, Trace, Version};
 
 /// Tells an actor that its checkpoint is stored.
 pub(crate) type Acknowledge = Box<dyn FnOnce() + Send>;
@@ -24,9 +24,8 @@ pub(crate) type Awaited = BTreeMap<u64, BTreeMap<NodeId, bool>>;
 #[derive(Default)]
 pub(crate) struct Replica {
     pub(crate) entries: BTreeMap<String, Entry>,
-    /// Whether this node has owned the shard or been its backup, and has not been told to drop its copy. The
-    /// entries do not say that, since a shard may be empty.
-    pub(crate) has_copy: bool,
+    /// The entries do not say whether this is a copy, since a shard may be empty.
+    pub(crate) trace: Trace,
     /// The latest term that has claimed the shard, and its node.
     pub(crate) promised: Option<(u64, NodeId)>,
     pub(crate) ownership: Option<Ownership>,
@@ -105,7 +104,7 @@ impl Replica {
 
     /// Adds entries to the copy that this node keeps for an owner.
     pub(crate) fn keep(&mut self, entries: Vec<(String, Entry)>) {
-        self.has_copy = true;
+        self.trace = Trace::Copy;
         self.merge(entries);
     }
 
@@ -124,7 +123,7 @@ impl Replica {
 
     /// Drops a copy that is no longer needed.
     pub(crate) fn clear(&mut self) {
-        self.has_copy = false;
+        self.trace = Trace::Elsewhere;
         self.entries.clear();
         self.agenda.clear();
     }

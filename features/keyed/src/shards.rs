@@ -119,6 +119,9 @@ impl<A: Kind> Shards<A> {
                 self.replicas.get(shard).keep(entries);
                 reply.send(());
             }
+            Request::Traces { shards, reply } => {
+                reply.send(shards.iter().map(|shard| self.replicas.get(*shard).trace).collect());
+            }
             Request::Discard { shards, reply } => {
                 for (shard, term) in shards {
                     self.if_owner(shard, term, from, Replica::clear);

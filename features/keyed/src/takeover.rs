@@ -2,16 +2,17 @@
 //!
 //! - **KO-1** A node claims a shard only if no other claim has reached it since it asked for the handover. The hosts
 //!   have agreed to end the ownership that they had then, and a later owner would lose its running actors.
-//! - **KO-2** A node that finds no copy of a shard whose owner has gone logs an error.
+//! - **KO-2** A node that finds no copy of a shard logs an error if it, or another host, knows that there was one.
 
 use std::sync::Arc;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use mobula_actors::Kind;
 use mobula_actors::id::NodeId;
+use mobula_node::extension::is_of_previous_release;
 
 use crate::limits::VIEW_INTERVAL;
-use crate::protocol::{Leaver, Request};
+use crate::protocol::{Leaver, Request, Trace};
 use crate::replica::{Ownership, Progress};
 use crate::sharding::{Shard, View};
 use crate::shards::Shards;
@@ -82,14 +83,20 @@ impl<A: Kind> Shards<A> {
             }
         }
         tracing::debug!(target: "mobula::keyed", term, ?shards, "claiming shards");
-        let merged = join_all(others().map(|host| self.claim_and_merge(host, shards, term))).await;
+        let merged = join_all(others().map(|host| self.claim_and_merge(host, shards, term)));
+        let traces = join_all(others().map(|host| self.ask_for_traces(host, shards)));
+        let (merged, traces) = join(merged, traces).await;
         merged.into_iter().collect::<Option<()>>()?;
-        let is_lost = |(shard, promised): &(&Shard, Option<(u64, NodeId)>)| {
+        let is_lost = |(index, shard): &(usize, &Shard)| {
             let replica = self.replicas.get(**shard);
-            let has_gone = promised.is_some_and(|(_, owner)| !view.hosts.contains(&owner));
-            has_gone && !replica.has_copy && replica.entries.is_empty()
+            let answers = traces.iter().map(|traces| traces.get(*index).copied());
+            let trace = answers.clone().flatten().fold(replica.trace, Trace::max);
+            // A host that has not answered may have a copy without entries.
+            let has_existed = (trace == Trace::Elsewhere && answers.clone().all(|it| it.is_some()))
+                || promises[*index].is_some_and(|(_, owner)| !view.hosts.contains(&owner));
+            has_existed && trace != Trace::Copy && replica.entries.is_empty()
         };
-        let lost = shards.iter().zip(promises).filter(is_lost).count();
+        let lost = shards.iter().enumerate().filter(is_lost).count();
         leavers.push((self.me, self.activations.leavers(shards)));
         shards.iter().for_each(|shard| self.begin_serving(*shard, term, view, &leavers));
         shards.iter().for_each(|shard| self.start_subscribers(*shard));
@@ -107,6 +114,15 @@ impl<A: Kind> Shards<A> {
     ) -> Option<(u64, Vec<Leaver>)> {
         let (shards, hosts) = (shards.to_vec(), view.hosts.clone());
         self.ask(host, |reply| Request::HandOver { shards, hosts, reply }).await?
+    }
+
+    /// Returns no traces if the host does not answer, or is too old for the question.
+    async fn ask_for_traces(&self, host: NodeId, shards: &[Shard]) -> Vec<Trace> {
+        if self.directory.node().is_none_or(|node| is_of_previous_release(&node, host)) {
+            return Vec::new();
+        }
+        let request = |reply| Request::Traces { shards: shards.to_vec(), reply };
+        self.ask(host, request).await.unwrap_or_default()
     }
 
     async fn claim_and_merge(&self, host: NodeId, shards: &[Shard], term: u64) -> Option<()> {
@@ -138,7 +154,7 @@ impl<A: Kind> Shards<A> {
         if replica.promised != Some((term, self.me)) || !self.directory.owns(shard) {
             return;
         }
-        replica.has_copy = true;
+        replica.trace = Trace::Copy;
         let ownership = replica
             .ownership
             .get_or_insert_with(|| Ownership { since: term, ..Ownership::default() });

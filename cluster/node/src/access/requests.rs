@@ -144,7 +144,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
 
     // Keyed actors, entities and workflows. The first two names stand for the protocols of all kinds.
     ("mobula.keyed/1", &[
-        (&["Read", "Leavers", "Pass"], Right(Checkpoint), Ordinary),
+        (&["Read", "Leavers", "Pass", "Traces"], Right(Checkpoint), Ordinary),
         (&["Claim", "Store", "Discard", "HandOver"], Right(Checkpoint), DestroysState),
         (&["Confirm", "Delete", "Keep"], Right(Checkpoint), DestroysState),
     ]),
