@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use futures::future::join;
+use futures::future::{join, join_all};
 use mobula::actors::OnPartition::{Restart, Wait};
+use mobula::net::Identity;
 use mobula::testing::Disturbance::{self, DeadVisitor, LateStart, LoneSeed, Partition, Replace};
-use mobula::testing::{Program, SimulatedCluster, Simulation};
+use mobula::testing::{Program, SimulatedCluster, Simulation, eventually};
 use tokio::time::sleep;
 
 use crate::ledger::{self, Books, Ledger, Losses};
@@ -160,10 +161,22 @@ fn nothing_is_lost_if_a_node_is_cut_off_loses_its_connections_and_dies() {
 /// KO-2. Nodes that restart at once get their old shards, and only the others know that those have existed.
 #[test]
 fn hosts_that_restart_together_report_the_keys_that_they_have_lost() {
-    simulate(6, async |cluster| {
-        let ledger = open(cluster, 4, Books::Keys(Wait)).await;
-        let faults = cluster.disturb(&[Disturbance::Kill], Duration::from_secs(25));
-        ledger.audit(Losses::Reported, faults).await;
+    simulate(3, async |cluster| {
+        let books = Books::Keys(Wait);
+        let survivor = cluster.add(&books.program(|node| node)).await;
+        let start = async |key: &Identity| {
+            let host = books.host_on(cluster.member_with(key.clone()));
+            host.join(survivor.addresses()).start().await.unwrap()
+        };
+        let keys = [Identity::generate(), Identity::generate()];
+        let hosts = join_all(keys.iter().map(&start)).await;
+        sleep(TIME_FOR_COPIES).await;
+        let restart = async {
+            drop(hosts);
+            eventually(async || survivor.majority().dead.len() == 2).await;
+            join_all(keys.iter().map(&start)).await
+        };
+        Ledger::open(cluster, books).await.audit(Losses::Reported, restart).await;
     });
 }
 

@@ -121,14 +121,17 @@ impl Books {
         self,
         configure: impl Fn(NodeBuilder) -> NodeBuilder + Send + Sync + 'static,
     ) -> Program {
-        let program = Program::new(move |node| {
-            let node = configure(node).host::<Account>();
-            match self.on_partition() {
-                Some(it) => node.host_keyed_with::<Account>(KeyedOptions::new().on_partition(it)),
-                None => node,
-            }
-        });
+        let program = Program::new(move |node| self.host_on(configure(node)));
         if self.has_tree() { program.with_tree(tree(TREE)) } else { program }
+    }
+
+    /// Lets a node host these accounts.
+    pub(crate) fn host_on(self, node: NodeBuilder) -> NodeBuilder {
+        let node = node.host::<Account>();
+        match self.on_partition() {
+            Some(it) => node.host_keyed_with::<Account>(KeyedOptions::new().on_partition(it)),
+            None => node,
+        }
     }
 
     fn has_tree(self) -> bool {
