@@ -63,7 +63,12 @@ fn fifty_machines_are_replaced_without_a_loss_and_new_trees_start() {
 fn nothing_is_lost_if_one_node_fails_at_a_time() {
     simulate(6, async |cluster| {
         let kinds = [Disturbance::ALL, &[Replace, DeadVisitor]].concat();
-        one_at_a_time(cluster, Books::Both(Wait), &kinds, 6).await;
+        // This keeps the default join timeout. A node that goes on alone founds a second tree, whose end is a loss.
+        let program = Books::Both(Wait).program(|node| node);
+        add_nodes(cluster, 3 + cluster.seed() as usize % 2, &program).await;
+        let faults = cluster.disturb_one_at_a_time(&kinds, 6);
+        let faults = with_drains_within(cluster, DRAIN_TIME_MAX, faults);
+        Ledger::open(cluster, Books::Both(Wait)).await.audit(Losses::None, faults).await;
         new_trees_start(cluster).await;
     });
 }

@@ -18,7 +18,8 @@ impl SimulatedCluster {
     ///
     /// Each fault hits one node. The next begins when all nodes are back, keyed actors and trees have their copies again,
     /// and dead members have retired, for which it waits up to 30 s. With three nodes or more, trees and keys with
-    /// [`OnPartition::Wait`](mobula_actors::OnPartition::Wait) are meant to survive that without a loss.
+    /// [`OnPartition::Wait`](mobula_actors::OnPartition::Wait) are meant to survive that without a loss. Only a node that goes
+    /// on alone, as a lone seed or after its join timeout, founds a second tree, which ends when the nodes meet.
     ///
     /// # Panics
     /// Panics as [`disturb`](Self::disturb) does, and if the copies are not restored within five minutes.
