@@ -69,7 +69,6 @@ pub(crate) struct ColdState {
     /// Keep the monitors on each actor active.
     monitored: HashMap<ActorId, Arc<()>>,
     pipes: Pipes,
-    has_timers: bool,
     /// The number of handled messages that came from timers.
     pub(crate) ticks: u64,
     departing: Option<Box<Departing>>,
@@ -143,6 +142,20 @@ impl<A: Actor> Context<A> {
         self.cold_ref().is_some_and(|cold| cold.stop.is_some())
     }
 
+    /// Whether the run has asked for an end that deletes its state, as that of a keyed actor does.
+    pub(crate) fn is_deleting(&self) -> bool {
+        self.cold_ref().is_some_and(|cold| cold.stop.as_deref() == Some(&Exit::Normal))
+            && self.cell.supervision().is_some_and(|it| it.watch.deletes_at_stop())
+    }
+
+    /// Returns the end that the run has asked for while it started, if that makes its start fail.
+    pub(crate) fn take_refusal(&mut self) -> Option<Box<Exit>> {
+        let fails = |exit: &mut Box<Exit>| {
+            self.cell.supervision().is_some_and(|it| it.watch.fails_start(exit))
+        };
+        self.cold.as_mut()?.stop.take_if(fails)
+    }
+
     pub(crate) fn take_stop(&mut self) -> Option<Box<Exit>> {
         self.cold.as_mut()?.stop.take()
     }
@@ -198,6 +211,7 @@ impl<A: Actor> Context<A> {
     /// Ends the run with `exit` after the current message.
     pub fn stop_with(&mut self, exit: Exit) {
         self.cold().stop.get_or_insert_with(|| Box::new(exit));
+        self.checkpoint.wanted |= self.is_deleting();
     }
 
     /// Reports from `start` that the actor is not needed. This is not a failure: the start ends

@@ -49,12 +49,38 @@ pub enum Why {
     /// The actor was restarted, and its waiting messages were dropped.
     #[error("the actor was restarted and its waiting messages were dropped")]
     Restarted,
-    /// The node of the actor denied the request.
+    /// The node of the actor denied the request, for good or [for now](Self::is_denied_for_now).
     #[error("{0}")]
     Denied(Box<str>),
     /// The actor is being restarted or moved. Its home node will know the new location.
     #[error("the actor is being restarted or moved; use `send` to wait for it")]
     Moving,
+}
+
+/// Ends the text of a denial that may pass. Nodes of all releases can read that, unlike a further variant.
+const FOR_NOW: &str = "; try again later";
+
+impl Why {
+    /// Whether this is a denial that may pass, because a keyed actor has failed to start or its node reaches no
+    /// majority. [`Retry`](crate::Retry) repeats such a call, and an HTTP route answers it with 503.
+    ///
+    /// # Examples
+    /// ```
+    /// use mobula_actors::Why;
+    ///
+    /// assert!(!Why::Denied("this node lacks a right".into()).is_denied_for_now());
+    /// ```
+    #[must_use]
+    pub fn is_denied_for_now(&self) -> bool {
+        matches!(self, Self::Denied(reason) if reason.ends_with(FOR_NOW))
+    }
+
+    /// Returns a denial that may pass.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn denied_for_now(reason: &str) -> Self {
+        Self::Denied([reason, FOR_NOW].concat().into())
+    }
 }
 
 /// Why an answer is missing. The message may have been handled.

@@ -96,6 +96,7 @@ impl Retry {
 
     fn repeats(&self, error: &CallError) -> bool {
         match error {
+            CallError::Rejected(why) if why.is_denied_for_now() => true,
             CallError::Rejected(
                 Why::Stopped | Why::TooLarge { .. } | Why::Incompatible(_) | Why::Denied(_),
             )

@@ -117,9 +117,25 @@ pub trait Watch: Send + Sync + 'static {
         None
     }
 
-    /// Called when a run sets its first timer.
+    /// Is no longer called.
     #[doc(hidden)]
     fn timer_is_set(&self) {}
+
+    /// Whether a run that has asked to end with `exit` while it started has failed to start.
+    #[doc(hidden)]
+    fn fails_start(&self, _exit: &Exit) -> bool {
+        false
+    }
+
+    /// Whether [`Context::stop`](crate::Context::stop) deletes the state of the child.
+    #[doc(hidden)]
+    fn deletes_at_stop(&self) -> bool {
+        false
+    }
+
+    /// Called in place of the checkpoint of a message that has deleted the state.
+    #[doc(hidden)]
+    fn delete(&self, _stored: Box<dyn FnOnce() + Send>) {}
 
     /// Called in place of a checkpoint, if the child saves no state.
     #[doc(hidden)]

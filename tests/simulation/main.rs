@@ -5,6 +5,7 @@
 mod declarations;
 mod directories;
 mod guarantees;
+mod keys;
 mod ledger;
 mod lost_quorums;
 mod majority;

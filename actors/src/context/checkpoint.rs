@@ -240,6 +240,10 @@ fn try_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>, is_last: bool) -> b
     ctx.checkpoint.messages = 0;
     ctx.checkpoint.follows_reminder = false;
     let Some(supervision) = ctx.cell.supervision() else { return true };
+    if ctx.is_deleting() {
+        supervision.watch.delete(next_checkpoint(ctx).1);
+        return true;
+    }
     let max = if is_last { supervision.watch.checkpoint_bytes_max() } else { CHECKPOINT_BYTES_MAX };
     let state = state_of(ctx.engine(), &|| actor.checkpoint(), max)
         .and_then(|state| readable(ctx.engine(), Analysis::of_state::<A>, state));
@@ -256,26 +260,28 @@ fn try_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>, is_last: bool) -> b
             return has_no_state;
         }
     };
+    let (sequence, stored) = next_checkpoint(ctx);
+    let (actor, epoch) = (ctx.id(), ctx.epoch());
+    supervision.watch.notice(Notice::Checkpoint { actor, epoch, sequence, state, stored });
+    true
+}
+
+/// Returns the sequence number of a checkpoint that is about to be sent, and the function that confirms it.
+fn next_checkpoint<A: Actor>(ctx: &mut Context<A>) -> (u64, Box<dyn FnOnce() + Send>) {
     let sequence = ctx.cold().checkpoints + 1;
     ctx.cold().checkpoints = sequence;
     let receipt = ctx.cold().receipts.clone().map(|receipts| receipts.issue(sequence));
     let cell = Arc::downgrade(&ctx.cell);
     let epoch = ctx.epoch();
-    supervision.watch.notice(Notice::Checkpoint {
-        actor: ctx.id(),
-        epoch,
-        sequence,
-        state,
-        stored: Box::new(move || {
-            if let Some(receipt) = receipt {
-                receipt.confirm();
-            }
-            if let Some(cell) = cell.upgrade() {
-                cell.signal_run(epoch, Signal::Stored(sequence));
-            }
-        }),
-    });
-    true
+    let stored = move || {
+        if let Some(receipt) = receipt {
+            receipt.confirm();
+        }
+        if let Some(cell) = cell.upgrade() {
+            cell.signal_run(epoch, Signal::Stored(sequence));
+        }
+    };
+    (sequence, Box::new(stored))
 }
 
 /// Refuses a state that the next run could not read, while the previous checkpoint is still there.

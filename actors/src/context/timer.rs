@@ -83,7 +83,6 @@ impl<A: Actor> Context<A> {
     /// # }
     /// ```
     pub fn after(&mut self, delay: Duration, message: A::Msg) -> Timer {
-        self.report_timer();
         let (cell, epoch) = (std::sync::Arc::downgrade(&self.cell), self.epoch());
         let due = tokio::time::sleep(delay);
         Timer(self.spawn_task(async move {
@@ -139,7 +138,6 @@ impl<A: Actor> Context<A> {
         period: Duration,
         message: impl FnMut() -> A::Msg + Send + 'static,
     ) -> Timer {
-        self.report_timer();
         let (cell, epoch) = (std::sync::Arc::downgrade(&self.cell), self.epoch());
         let ticking = catch_panic(tick(cell.clone(), epoch, period.max(PERIOD_MIN), message));
         Timer(self.spawn_task(async move {
@@ -147,15 +145,6 @@ impl<A: Actor> Context<A> {
                 cell.signal_run(epoch, Signal::Stop(exit));
             }
         }))
-    }
-
-    /// Lets the supervisor know that the run has a timer, which a later one may have to set again.
-    fn report_timer(&mut self) {
-        if !std::mem::replace(&mut self.cold().has_timers, true)
-            && let Some(supervision) = self.cell.supervision()
-        {
-            supervision.watch.timer_is_set();
-        }
     }
 }
 

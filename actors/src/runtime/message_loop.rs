@@ -126,6 +126,10 @@ fn poll_idle<A: Actor>(
         }
         if let Some(signal) = cell.take_signal() {
             *turn += 1;
+            // A reminder that fails must not undo the messages before it.
+            if let (Signal::Reminder(_), Some(actor)) = (&signal, &*actor) {
+                checkpoint_if_changed(actor, ctx);
+            }
             match signal {
                 // A run that moves keeps its state for the next one, even if it is stopped meanwhile.
                 Signal::Stop(exit)

@@ -86,6 +86,9 @@ fn check_start<A: Actor>(
         Ok(actor) => Running { actor: Some(actor), ctx },
         Err(fault) => return Err(start_failed(fault, ctx.take_stop())),
     };
+    if let Some(exit) = running.ctx.take_refusal() {
+        return Err(exit);
+    }
     if !running.ctx.cell.report_started() {
         return Err(Box::new(Exit::Killed));
     }

@@ -3,8 +3,8 @@
 //! All of it follows from the entry of a key, so a new owner knows it as soon as it has the shard.
 //!
 //! Invariants:
-//! - **KG-1** A key whose actor had timers when it ended, other than by sleeping or stopping, is started at once. One
-//!   with a reminder is started when that is due.
+//! - **KG-1** A key whose actor has ended, other than by sleeping or stopping, is started again. One with a reminder
+//!   is started when that is due.
 //! - **KG-2** Only a key that sleeps and has no reminder expires.
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use mobula_actors::Kind;
 use mobula_node::keys::hash_of;
 
 use crate::limits::DELETION_MEMORY;
-use crate::protocol::{Entry, Millis, millis, now};
+use crate::protocol::{Entry, Millis, Reminder, millis, now};
 use crate::replica::Progress;
 use crate::sharding::Shard;
 use crate::shards::Shards;
@@ -69,9 +69,9 @@ impl Agenda {
         if entry.is_deleted() {
             return Some((entry.written_at.saturating_add(millis(DELETION_MEMORY)), Task::Forget));
         }
-        let reminders = entry.reminders.iter().map(|reminder| reminder.due);
+        let reminders = entry.reminders.iter().map(Reminder::next_attempt);
         if let Some(due) = reminders.chain(entry.is_awake.then_some(0)).min() {
-            return Some((due, Task::Start));
+            return Some((due.max(entry.not_before), Task::Start));
         }
         let expiry = self.expiry.filter(|_| !is_list(key))?;
         Some((entry.written_at.saturating_add(expiry), Task::Expire))

@@ -1,9 +1,12 @@
-//! Deletes the state of a key without starting its actor.
+//! Deletes the state of a key from outside, without starting its actor.
 
-use mobula_actors::{CallError, DEADLINE_DEFAULT, Kind, Reply, Why};
+use mobula_actors::spawner::Watch;
+use mobula_actors::{CallError, DEADLINE_DEFAULT, Exit, Kind, Reply, SpawnBoxed, Why};
 use mobula_node::Node;
 use mobula_node::keys::hash_of;
 use parking_lot::MutexGuard;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::agenda::Agenda;
@@ -18,12 +21,11 @@ use crate::subscriptions::Subscribers;
 /// Deletes the checkpoint of a key, and returns whether it had one. Its subscriptions and reminders end, and the next
 /// message starts a new actor.
 ///
-/// This is for a key whose actor cannot start, for example because it cannot read its state. An actor that
-/// runs deletes its own state with `ctx.stop()`.
+/// An actor that runs ends after its current message, as if it had called `ctx.stop()`.
 ///
 /// # Errors
-/// Returns [`CallError::Rejected`] if the actor is running, if this node lacks the right `checkpoint`, or
-/// if no host serves the key within 5 s.
+/// Returns [`CallError::Rejected`] if this node lacks the right `checkpoint`, or if the key is starting or has no host
+/// for 5 s. After [`CallError::Unknown`], as when the actor is stuck in a message, the key may still be deleted.
 ///
 /// # Examples
 /// ```no_run
@@ -44,7 +46,7 @@ pub async fn delete<A: Kind<Args = String>>(node: &Node, key: &str) -> Result<bo
             {
                 Deletion::Done { had_state } => return Ok(had_state),
                 Deletion::Active => {
-                    Why::Denied("the actor of the key is running: let it call `ctx.stop()`".into())
+                    Why::Denied("the actor of the key is running, and cannot be ended now".into())
                 }
                 Deletion::Moving => Why::Moving,
             },
@@ -72,8 +74,24 @@ impl<A: Kind> Shards<A> {
                 let stored = Box::new(move || reply.send(Deletion::Done { had_state }));
                 self.erase(replica, key, version, stored);
             }
+            Err(Deletion::Active) => self.delete_running(key, reply),
             Err(refusal) => reply.send(refusal),
         }
+    }
+
+    /// Deletes a key between two messages of its actor, which then ends.
+    fn delete_running(&self, key: &str, reply: Reply<Deletion>) {
+        let (sender, deletion) = oneshot::channel();
+        if let (Some(keeper), Some(actor)) = (self.keeper_of(key), self.actor_of(key)) {
+            actor.clone().probe(Box::new(move |_| {
+                let had_state = keeper.replicas.get(keeper.shard).checkpoint(&keeper.key).is_some();
+                keeper.delete(Box::new(move || drop(sender.send(Deletion::Done { had_state }))));
+                actor.stop(Exit::Normal);
+            }));
+        }
+        // If the run ends first, the caller asks again.
+        Handle::current()
+            .spawn_boxed(async move { reply.send(deletion.await.unwrap_or(Deletion::Active)) });
     }
 
     /// Deletes a key that sleeps, if its entry `is_due`. Returns `false` if that has to be tried again.

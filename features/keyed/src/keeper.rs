@@ -3,7 +3,6 @@
 use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use mobula_actors::spawner::{Notice, Watch};
@@ -14,7 +13,7 @@ use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 use tokio::sync::Notify;
 
-use crate::limits::{RETRY_PAUSE, STATE_BYTES_MAX};
+use crate::limits::{BACKOFF, STATE_BYTES_MAX};
 use crate::protocol::{Entry, Millis, Reminder, Version, millis, now};
 use crate::replica::{Acknowledge, Replica};
 use crate::sharding::Shard;
@@ -22,7 +21,7 @@ use crate::shards::Replicas;
 use crate::subscriptions::Subscribers;
 
 pub(crate) struct KeyCheckpoints {
-    replicas: Arc<Replicas>,
+    pub(crate) replicas: Arc<Replicas>,
     pub(crate) shard: Shard,
     pub(crate) key: String,
     /// The ownership in which the actor started.
@@ -35,19 +34,17 @@ pub(crate) struct KeyCheckpoints {
     pub(crate) schedule: Mutex<Schedule>,
     /// The run has got a reminder.
     pub(crate) reminded: Notify,
-    /// Before this time, no timer or reminder starts a run or sends a message, because the last run has failed.
-    retry_at: AtomicU64,
 }
 
-/// The timers and reminders of the present run, which are stored with its next checkpoint.
+/// What the present run has done besides changing its state.
 #[derive(Default)]
 pub(crate) struct Schedule {
-    /// Nothing is stored for a run until it has started, or a key that cannot start would try for ever.
-    has_started: bool,
-    is_awake: bool,
+    pub(crate) has_crashed: bool,
+    /// Nothing that the run does can bring the key back (KU-5).
+    is_deleted: bool,
     pub(crate) reminders: Vec<Reminder>,
-    /// The reminder that was delivered last, as it was before. It is boxed, since most keys have none.
-    pub(crate) delivered: Option<Box<Reminder>>,
+    /// The reminder that is being handled, as it was before, and since when. It is boxed, since most keys have none.
+    pub(crate) delivered: Option<Box<(Reminder, Millis)>>,
     /// It differs from that of the latest checkpoint.
     pub(crate) has_changed: bool,
 }
@@ -75,38 +72,29 @@ impl KeyCheckpoints {
         replica.checkpoint(&self.key)
     }
 
-    /// Records that the run has started. A key that `can_expire` counts as awake, so that its time runs from its
-    /// sleep, and not from a crash (KG-2).
-    pub(crate) fn note_start(&self, can_expire: bool) {
-        let mut schedule = self.schedule.lock();
-        schedule.has_started = true;
-        let is_awake = schedule.is_awake || can_expire;
-        drop(schedule);
-        self.set_awake(is_awake);
-    }
-
     /// Records whether the next owner has to start the key (KG-1). An owner stores that at once, with the latest
     /// state, since the actor may not get to its next checkpoint.
     pub(crate) fn set_awake(&self, is_awake: bool) {
         let mut replica = self.replicas.get(self.shard);
         let mut schedule = self.schedule.lock();
-        schedule.is_awake = is_awake;
+        if let Some(entry) = replica.entries.get_mut(&self.key) {
+            entry.failed_starts = 0;
+        }
         let latest = replica.entries.get(&self.key);
-        if !self.owns(&replica) || !schedule.has_started {
+        if !self.owns(&replica) {
             schedule.has_changed = true;
-        } else if latest.is_some_and(|entry| entry.is_awake) != is_awake {
-            let entry = Entry { is_awake, ..latest.cloned().unwrap_or_default() };
+        } else if !schedule.is_deleted && latest.is_some_and(|it| it.is_awake) != is_awake {
+            let entry = Entry { is_awake, not_before: 0, ..latest.cloned().unwrap_or_default() };
             self.write_to(&mut replica, entry, Box::new(|| ()));
         }
     }
 
-    /// Makes timers and reminders wait, so that one which always fails does not spin.
-    pub(crate) fn pause_retries(&self) {
-        self.retry_at.store(now() + millis(RETRY_PAUSE), Ordering::Relaxed);
-    }
-
-    pub(crate) fn retry_at(&self) -> Millis {
-        self.retry_at.load(Ordering::Relaxed)
+    /// Delays the next start without a message, so that a key which always fails does not spin.
+    pub(crate) fn pause_starts(&self) {
+        if let Some(entry) = self.replicas.get(self.shard).entries.get_mut(&self.key) {
+            entry.not_before = now() + millis(BACKOFF.pause(entry.failed_starts));
+            entry.failed_starts = entry.failed_starts.saturating_add(1);
+        }
     }
 
     /// Whether the ownership in which the actor started still lasts.
@@ -146,15 +134,17 @@ impl KeyCheckpoints {
 
     /// Stores a state together with the schedule of the run.
     fn write(&self, state: Option<&[u8]>, stored: Acknowledge) {
+        self.finish_reminder();
         let mut replica = self.replicas.get(self.shard);
         let mut schedule = self.schedule.lock();
         schedule.has_changed = false;
         let entry = Entry {
             state: state.map(ByteBuf::from),
-            is_awake: schedule.is_awake,
+            is_awake: true,
             reminders: schedule.reminders.clone(),
             ..Entry::default()
         };
+        let entry = if schedule.is_deleted { Entry::default() } else { entry };
         self.write_to(&mut replica, entry, stored);
     }
 
@@ -181,16 +171,21 @@ impl KeyCheckpoints {
         writes.waiting.push_back((version, stored));
     }
 
-    /// Deletes all that is stored of the key, whose actor has stopped.
-    fn delete(&self) {
-        *self.schedule.lock() = Schedule::default();
-        let replica = self.replicas.get(self.shard);
-        let is_stored = replica.entries.get(&self.key).is_some_and(|entry| !entry.is_deleted());
-        let must_write = is_stored || !self.owns(&replica);
-        drop(replica);
-        if must_write {
-            self.write(None, Box::new(|| ()));
+    fn note_end(&self, exit: &Exit) {
+        if *exit == Exit::Normal && !self.schedule.lock().is_deleted {
+            self.delete(Box::new(|| ()));
+        } else if exit.is_abnormal() {
+            self.schedule.lock().has_crashed = true;
+            self.subscribers().inspect(|subscribers| subscribers.note_crash(&self.key));
+            // A reminder has its own pause, which must not delay the others (KM-2).
+            if !self.fail_delivered_reminder() {
+                self.pause_starts();
+            }
+            if *exit != Exit::Killed {
+                tracing::warn!(target: "mobula::keyed", key = self.key, %exit, "a keyed actor returns to its last checkpoint");
+            }
         }
+        self.ended.notify_one();
     }
 
     fn refuse(&self, bytes: usize) {
@@ -221,22 +216,7 @@ impl Watch for KeyCheckpoints {
                 self.refuse(state.len())
             }
             Notice::Checkpoint { state, stored, .. } => self.write(Some(&state), stored),
-            Notice::Ended { exit, .. } => {
-                match self.subscribers() {
-                    Some(subscribers) if exit == Exit::Normal => {
-                        subscribers.unsubscribe_all(&self.key)
-                    }
-                    Some(subscribers) if exit.is_abnormal() => subscribers.note_crash(&self.key),
-                    _ => {}
-                }
-                if exit == Exit::Normal {
-                    self.delete();
-                } else if exit.is_abnormal() && exit != Exit::Killed {
-                    self.pause_retries();
-                    tracing::warn!(target: "mobula::keyed", key = self.key, %exit, "a keyed actor returns to its last checkpoint");
-                }
-                self.ended.notify_one();
-            }
+            Notice::Ended { exit, .. } => self.note_end(&exit),
             _ => {}
         }
     }
@@ -250,8 +230,20 @@ impl Watch for KeyCheckpoints {
         Some(Box::new(SubscribedKey { host, key, shard: self.shard }))
     }
 
-    fn timer_is_set(&self) {
-        self.set_awake(true);
+    /// A stop first deletes what is stored of the key, so that the next start decides about a new one (KU-6).
+    fn fails_start(&self, exit: &Exit) -> bool {
+        let replica = self.replicas.get(self.shard);
+        *exit != Exit::Normal || replica.entries.get(&self.key).is_none_or(Entry::is_deleted)
+    }
+
+    fn deletes_at_stop(&self) -> bool {
+        true
+    }
+
+    fn delete(&self, stored: Acknowledge) {
+        self.subscribers().inspect(|subscribers| subscribers.unsubscribe_all(&self.key));
+        *self.schedule.lock() = Schedule { is_deleted: true, ..Schedule::default() };
+        self.write(None, stored);
     }
 
     fn has_no_state(&self) {
@@ -293,7 +285,6 @@ impl Running {
             })),
             schedule: Mutex::default(),
             reminded: Notify::new(),
-            retry_at: AtomicU64::new(0),
         });
         replica.running.insert(key.into(), Arc::downgrade(&keeper));
         Some(Self(keeper))
@@ -310,6 +301,6 @@ impl Drop for Running {
         let KeyCheckpoints { replicas, shard, key, .. } = &*self.0;
         let mut replica = replicas.get(*shard);
         replica.running.remove(&**key);
-        replica.reschedule(key, self.0.retry_at());
+        replica.reschedule(key, 0);
     }
 }

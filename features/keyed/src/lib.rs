@@ -29,7 +29,8 @@ mod subscriptions;
 mod takeover;
 
 pub use deletion::delete;
-pub use listing::list;
+pub use listing::{list, reminders};
+pub use mobula_node::keys::ReminderStatus;
 pub use options::KeyedOptions;
 pub use reminders::{KeyedContext, ReminderError};
 pub use service::{Key, Keyed, KeyedBuilder, KeyedNode, KeyedStatus};

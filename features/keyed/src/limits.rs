@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mobula_actors::ExponentialBackoff;
 use mobula_node::keys;
 
 /// The maximum length of a key.
@@ -14,8 +15,12 @@ pub const STATE_BYTES_MAX: usize = 512 << 10;
 pub const WAITING_MAX: usize = keys::WAITING_MAX;
 /// The maximum size of all reminders of one key, with their names and their encoded messages.
 pub const REMINDER_BYTES_MAX: usize = 64 << 10;
-/// How long the reminders and timers of an actor wait after it has crashed, or has failed to start.
+/// The pause before a failed reminder comes again, and before a key that has failed starts without a message.
 pub const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The limit up to which that pause doubles with each failure of the reminder or the start.
+pub const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX);
 /// How long a node remembers that a key was deleted, so that no older copy brings it back.
 pub const DELETION_MEMORY: Duration = Duration::from_secs(60);
 /// How long an actor stays in memory without a message, by default.

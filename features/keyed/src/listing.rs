@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use mobula_actors::{CallError, Control, Exit, Kind};
 use mobula_node::Node;
-use mobula_node::keys::{ActorAndCheckpoint, KeyPage, KeyedActors};
+use mobula_node::keys::{ActorAndCheckpoint, KeyPage, KeyedActors, ReminderStatus};
 
+use crate::keeper::KeyCheckpoints;
+use crate::protocol::{Entry, Reminder};
 use crate::replica::Replica;
 use crate::service::label;
 use crate::sharding::{Directory, Shard, shard_of};
@@ -37,10 +40,28 @@ pub async fn list<A: Kind<Args = String>>(node: &Node) -> Result<Vec<String>, Ca
     Directory::of(node, &label::<A>()).list_keys().await
 }
 
+/// Returns the reminders of a key, the earliest first, as its latest checkpoint has them. It does not wake the key.
+///
+/// # Errors
+/// As for [`list`]. A host of release 0.5.0 rejects the call.
+///
+/// # Examples
+/// ```no_run
+/// # async fn run<Offer: mobula_actors::Kind<Args = String>>(node: mobula_node::Node) -> Result<(), mobula_actors::CallError> {
+/// let reminders = mobula_keyed::reminders::<Offer>(&node, "piano").await?;
+/// # Ok(())
+/// # }
+/// ```
+pub async fn reminders<A: Kind<Args = String>>(
+    node: &Node,
+    key: &str,
+) -> Result<Vec<ReminderStatus>, CallError> {
+    Directory::of(node, &label::<A>()).reminders_of(key).await
+}
+
 impl<A: Kind> KeyedActors for Shards<A> {
     fn kill(&self, key: &str) {
-        let keeper = self.replicas.get(shard_of(key)).running.get(key).and_then(Weak::upgrade);
-        match (self.actor_of(key), keeper) {
+        match (self.actor_of(key), self.keeper_of(key)) {
             (Some(actor), _) => actor.kill(Exit::Killed),
             (None, Some(keeper)) => keeper.killed.notify_waiters(),
             (None, None) => {}
@@ -52,7 +73,7 @@ impl<A: Kind> KeyedActors for Shards<A> {
         let (replica, range) =
             (self.replicas.get(shard), (Bound::Included(from), Bound::Unbounded));
         let running = replica.running.range::<str, _>(range).map(|(key, _)| &**key);
-        let stored = replica.stored_keys(from).take(PAGE_KEYS + 1);
+        let stored = replica.stored_keys(from).map(|(key, _)| &**key).take(PAGE_KEYS + 1);
         let both = BTreeSet::from_iter(running.take(PAGE_KEYS + 1).chain(stored));
         let mut keys = both.into_iter().map(str::to_owned);
         Some(KeyPage { keys: keys.by_ref().take(PAGE_KEYS).collect(), next: keys.next() })
@@ -63,20 +84,33 @@ impl<A: Kind> KeyedActors for Shards<A> {
         let checkpoint = self.replicas.get(shard_of(key)).checkpoint(key);
         Some((self.actor_of(key), checkpoint))
     }
+
+    fn reminders(&self, key: &str) -> Option<Vec<ReminderStatus>> {
+        self.is_complete(shard_of(key)).then_some(())?;
+        let status = |it: &Reminder| {
+            let due = SystemTime::UNIX_EPOCH + Duration::from_millis(it.next_attempt());
+            ReminderStatus::new(&it.name, due, it.period.map(Duration::from_millis), it.failures)
+        };
+        let replica = self.replicas.get(shard_of(key));
+        Some(replica.entries.get(key).iter().flat_map(|it| &it.reminders).map(status).collect())
+    }
 }
 
 impl<A: Kind> Shards<A> {
-    fn actor_of(&self, key: &str) -> Option<Arc<dyn Control>> {
-        let keeper = self.replicas.get(shard_of(key)).running.get(key)?.upgrade()?;
-        keeper.control.lock().clone()
+    pub(crate) fn keeper_of(&self, key: &str) -> Option<Arc<KeyCheckpoints>> {
+        self.replicas.get(shard_of(key)).running.get(key)?.upgrade()
+    }
+
+    pub(crate) fn actor_of(&self, key: &str) -> Option<Arc<dyn Control>> {
+        self.keeper_of(key)?.control.lock().clone()
     }
 }
 
 impl Replica {
     /// Returns the keys from one on that have not been deleted.
-    pub(crate) fn stored_keys(&self, from: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn stored_keys(&self, from: &str) -> impl Iterator<Item = (&String, &Entry)> {
         let entries = self.entries.range::<str, _>((Bound::Included(from), Bound::Unbounded));
-        entries.filter(|(key, it)| !it.is_deleted() && !is_list(key)).map(|(key, _)| &**key)
+        entries.filter(|(key, it)| !it.is_deleted() && !is_list(key))
     }
 
     pub(crate) fn checkpoint(&self, key: &str) -> Option<Bytes> {

@@ -50,7 +50,7 @@ pub(crate) enum Request {
     Confirm { key: String, entry: Entry, term: u64, reply: Reply<Option<bool>> },
     /// Take messages that follow their key. The answer says whether the receiver has.
     Pass { parcel: Parcel, mail: Mail, reply: Reply<bool> },
-    /// Delete the checkpoint of a key that sleeps.
+    /// Delete the checkpoint of a key, and end its actor.
     Delete { key: String, reply: Reply<Deletion> },
     /// Keep these entries for the next owner, whoever that is. Nodes of 0.5.0 lack this request.
     Keep { shard: Shard, entries: Vec<(String, Entry)>, reply: Reply<()> },
@@ -106,19 +106,29 @@ pub(crate) struct Entry {
     /// `None` if the actor saves no state, or has deleted it.
     pub(crate) state: Option<ByteBuf>,
     pub(crate) written_at: Millis,
-    /// Its actor runs, and has set a timer or can expire, so the next owner starts it at once.
+    /// Its actor runs, so the next owner starts it at once.
     pub(crate) is_awake: bool,
     pub(crate) reminders: Vec<Reminder>,
+    /// Until then only a message starts the key. Only the node that runs it knows this and the failed starts.
+    #[serde(skip)]
+    pub(crate) not_before: Millis,
+    #[serde(skip)]
+    pub(crate) failed_starts: u32,
 }
 
 /// A message that a key gets at a certain time.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reminder {
     pub(crate) name: String,
     pub(crate) due: Millis,
     pub(crate) period: Option<Millis>,
     /// With names, since another version of the program may read it.
     pub(crate) message: ByteBuf,
+    /// It waits until then, even if it is due. Only the node that runs the key knows this and the failures.
+    #[serde(skip)]
+    pub(crate) not_before: Millis,
+    #[serde(skip)]
+    pub(crate) failures: u32,
 }
 
 /// A duration, or a time since the start of 1970, which is all that nodes have in common.
@@ -141,7 +151,11 @@ impl Entry {
 
     /// Whether it only records that there is nothing left of the key.
     pub(crate) fn is_deleted(&self) -> bool {
-        self.state.is_none() && !self.is_awake && self.reminders.is_empty()
+        !self.is_awake && !self.has_contents()
+    }
+
+    pub(crate) fn has_contents(&self) -> bool {
+        self.state.is_some() || !self.reminders.is_empty()
     }
 
     /// Returns an upper bound for the encoded size.
@@ -152,6 +166,10 @@ impl Entry {
 }
 
 impl Reminder {
+    pub(crate) fn next_attempt(&self) -> Millis {
+        self.due.max(self.not_before)
+    }
+
     /// Returns an upper bound for the encoded size.
     pub(crate) fn bytes(&self) -> usize {
         64 + self.name.len() + self.message.len()

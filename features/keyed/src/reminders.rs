@@ -1,7 +1,9 @@
 //! Timers that belong to a key, and not to a run of its actor.
 //!
-//! Invariant **KM-1**: a reminder is set, cancelled and used up together with the checkpoint of the message that has
-//! done so. Its effect on the state therefore counts once, whatever crashes or moves.
+//! Invariants:
+//! - **KM-1** A reminder is set, cancelled and used up together with the checkpoint of the message that has done so.
+//!   Its effect on the state therefore counts once, whatever crashes or moves.
+//! - **KM-2** A reminder that fails pauses alone. One that repeats leaves half of the time to waiting messages.
 
 use std::error::Error;
 use std::fmt;
@@ -12,7 +14,7 @@ use mobula_actors::wire::stored;
 use mobula_actors::{ActorRef, Context, Engine, Kind, Protocol, RunState};
 
 use crate::keeper::KeyCheckpoints;
-use crate::limits::{REMINDER_BYTES_MAX, RETRY_PAUSE};
+use crate::limits::{BACKOFF, REMINDER_BYTES_MAX, RETRY_PAUSE};
 use crate::protocol::{Millis, Reminder, millis, now};
 
 /// Adds reminders to the [`Context`] of a keyed actor.
@@ -127,7 +129,8 @@ fn set<A: Kind>(
         stored::write_value(ctx.engine(), message, Vec::new()).map_err(ReminderError::Message)?;
     // The present millisecond has already begun.
     let due = now().saturating_add(delay).saturating_add(1);
-    let reminder = Reminder { name: name.to_owned(), due, period, message: message.into() };
+    let (name, message) = (name.to_owned(), message.into());
+    let reminder = Reminder { name, due, period, message, ..Reminder::default() };
     let is_starting = ctx.me().inspect().is_some_and(|run| run.state == RunState::Starting);
     with_keeper(ctx, |keeper| keeper.set(reminder, is_starting))
         .ok_or(ReminderError::NotKeyed)??;
@@ -145,8 +148,7 @@ fn with_keeper<A: Kind, R>(
 impl KeyCheckpoints {
     /// Returns when the next reminder is due.
     pub(crate) fn next_reminder(&self) -> Option<Millis> {
-        let due = self.schedule.lock().reminders.iter().map(|reminder| reminder.due).min()?;
-        Some(due.max(self.retry_at()))
+        self.schedule.lock().reminders.iter().map(Reminder::next_attempt).min()
     }
 
     /// Lets the actor handle the reminders that are due, the earliest first.
@@ -156,8 +158,8 @@ impl KeyCheckpoints {
         actor: &ActorRef<M>,
     ) {
         let (now, mut due) = (now(), self.schedule.lock().reminders.clone());
-        due.retain(|reminder| reminder.due <= now);
-        due.sort_by_key(|reminder| reminder.due);
+        due.retain(|reminder| reminder.next_attempt() <= now);
+        due.sort_by_key(Reminder::next_attempt);
         for reminder in due {
             match stored::read_value::<M>(engine, &reminder.message) {
                 Ok(message) => {
@@ -169,9 +171,9 @@ impl KeyCheckpoints {
                 Err(why) => {
                     tracing::error!(
                         target: "mobula::keyed", key = self.key, reminder = reminder.name, %why,
-                        "a reminder cannot be read, and is tried again every {RETRY_PAUSE:?}: roll back, or cancel it"
+                        "a reminder cannot be read, and is tried again later: roll back, or cancel it"
                     );
-                    self.pause_retries();
+                    self.fail_reminder(&reminder);
                 }
             }
         }
@@ -180,17 +182,46 @@ impl KeyCheckpoints {
     /// Lets the reminder that has just been delivered come again after a pause.
     pub(crate) fn put_reminder_off(&self) {
         let mut schedule = self.schedule.lock();
-        let Some(reminder) = schedule.delivered.take() else { return };
+        let Some((reminder, _)) = schedule.delivered.take().map(|it| *it) else { return };
         schedule.reminders.retain(|other| other.name != reminder.name);
-        schedule.reminders.push(*reminder);
-        self.pause_retries();
+        schedule.reminders.push(Reminder { not_before: now() + millis(RETRY_PAUSE), ..reminder });
+    }
+
+    /// Records that the handler of a reminder has ended. If messages wait, they get as much time as it took (KM-2).
+    pub(crate) fn finish_reminder(&self) {
+        let Some(delivered) = self.schedule.lock().delivered.take() else { return };
+        let ((handled, since), now) = (*delivered, now());
+        let has_backlog = self.control.lock().as_ref().is_some_and(|it| it.backlog() > 0);
+        let is_repeat = |it: &&mut Reminder| it.name == handled.name && it.period.is_some();
+        if has_backlog && let Some(next) = self.schedule.lock().reminders.iter_mut().find(is_repeat)
+        {
+            next.not_before = now + now.saturating_sub(since);
+        }
+    }
+
+    /// Returns whether the run has ended in the handler of a reminder, which then pauses.
+    pub(crate) fn fail_delivered_reminder(&self) -> bool {
+        let delivered = self.schedule.lock().delivered.take();
+        delivered.inspect(|delivered| self.fail_reminder(&delivered.0)).is_some()
+    }
+
+    /// Doubles the pause of a reminder (KM-2), also in the checkpoint from which the next run starts.
+    fn fail_reminder(&self, failed: &Reminder) {
+        let pause = BACKOFF.pause(failed.failures);
+        let (mut replica, mut schedule) = (self.replicas.get(self.shard), self.schedule.lock());
+        let stored =
+            replica.entries.get_mut(&self.key).into_iter().flat_map(|it| &mut it.reminders);
+        for reminder in stored.chain(&mut schedule.reminders).filter(|it| it.name == failed.name) {
+            reminder.not_before = now() + millis(pause);
+            reminder.failures = failed.failures.saturating_add(1);
+        }
     }
 
     fn set(&self, mut reminder: Reminder, keeps_time: bool) -> Result<(), ReminderError> {
         let mut schedule = self.schedule.lock();
         let is_same = |it: &&Reminder| it.name == reminder.name && it.period == reminder.period;
         if let Some(earlier) = schedule.reminders.iter().find(is_same).filter(|_| keeps_time) {
-            reminder.due = earlier.due;
+            reminder = Reminder { message: reminder.message, ..earlier.clone() };
         }
         let others = schedule.reminders.iter().filter(|other| other.name != reminder.name);
         if others.chain([&reminder]).map(Reminder::bytes).sum::<usize>() > REMINDER_BYTES_MAX {
@@ -220,12 +251,14 @@ impl KeyCheckpoints {
         match reminder.period {
             Some(period) => {
                 let periods = now().saturating_sub(reminder.due) / period.max(1) + 1;
-                schedule.reminders[at].due =
-                    reminder.due.saturating_add(periods.saturating_mul(period));
+                let next = &mut schedule.reminders[at];
+                next.due = reminder.due.saturating_add(periods.saturating_mul(period));
+                next.failures = 0;
             }
             None => drop(schedule.reminders.remove(at)),
         }
-        (schedule.delivered, schedule.has_changed) = (Some(Box::new(reminder.clone())), true);
+        schedule.delivered = Some(Box::new((reminder.clone(), now())));
+        schedule.has_changed = true;
         true
     }
 }

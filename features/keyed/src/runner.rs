@@ -11,6 +11,8 @@
 //! - **KU-3** An actor that is a member of a group does not depart for being idle.
 //! - **KU-4** A key that has a state and cannot be served, or that only another host can serve, keeps its casts.
 //!   Its callers get the reason.
+//! - **KU-5** A deletion is the checkpoint of the message that has called `ctx.stop()`.
+//! - **KU-6** An actor that calls `ctx.stop()` while it starts for a new key has refused that key and its messages.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
@@ -31,6 +33,7 @@ use crate::protocol::now;
 use crate::service::Key;
 use crate::sharding::{Activate, Inbox, Shard};
 use crate::shards::{HANDOVER_POLL, Replicas, Shards};
+use crate::subscriptions::Subscribers;
 
 /// How many times an actor is probed within its idle timeout.
 const IDLE_PROBES: u32 = 4;
@@ -121,7 +124,7 @@ impl<A: Kind<Args: Key>> Runner<A> {
             if let Some(node) = shards.directory.node() {
                 keys::rejoin(&node, &run.actor, &inbox.take_groups());
             }
-            keeper.note_start(self.options.expiry.is_some());
+            keeper.set_awake(true);
             inbox.attach(run.actor.clone(), run.control.clone());
             tokio::select! {
                 biased;
@@ -169,25 +172,32 @@ impl<A: Kind> Shards<A> {
     fn rejects_calls(&self, inbox: &Inbox<A::Msg>) -> bool {
         let is_minority = self.majority.is_lost();
         if is_minority {
-            inbox.reject_calls(&Why::Denied("its node reaches no majority of the cluster".into()));
+            inbox.reject_calls(&Why::denied_for_now("its node reaches no majority of the cluster"));
         }
         is_minority
     }
 
     /// Tells the callers of a key why its actor has not started.
     async fn fail_start(&self, running: Running, inbox: &Inbox<A::Msg>, error: SpawnError) {
+        // With groups left in the inbox, the key would be activated again at once.
+        inbox.take_groups();
+        if error == SpawnError::Start(Exit::Normal) {
+            self.unsubscribe_all(&inbox.key);
+            return inbox.reject(|| Why::Denied("the actor has refused its key".into()));
+        }
         tracing::error!(target: "mobula::keyed", kind = A::NAME, key = &*inbox.key, %error, "a keyed actor did not start");
         let version =
             || self.replicas.get(inbox.shard).entries.get(&*inbox.key).map(|it| it.version);
         let failed_version = version();
-        running.0.pause_retries();
-        drop(running);
-        // With groups left in the inbox, the key would be activated again at once.
-        inbox.take_groups();
-        let why = Why::Denied(format!("the actor failed to start: {error}").into());
-        let has_state = self.replicas.get(inbox.shard).checkpoint(&inbox.key).is_some();
         // Another attempt cannot read a checkpoint either, so that waits for a rollback or a deletion (KU-4).
         let is_unreadable = matches!(&error, SpawnError::Start(Exit::InitFailed(it)) if it.is_unreadable_checkpoint());
+        let why = match is_unreadable || error == SpawnError::Start(Exit::Ignored) {
+            true => Why::Denied(error.to_string().into()),
+            false => Why::denied_for_now(&error.to_string()),
+        };
+        running.0.pause_starts();
+        drop(running);
+        let has_state = self.replicas.get(inbox.shard).checkpoint(&inbox.key).is_some();
         let retry_at = (!is_unreadable).then(|| Instant::now() + RETRY_PAUSE);
         while has_state && !self.directory.view().staying.is_empty() {
             let is_due =
@@ -231,7 +241,6 @@ impl<A: Kind> KeyRun<'_, A> {
             previous = current;
             if quiet_probes == IDLE_PROBES && self.groups().is_empty() {
                 quiet_probes = 0;
-                self.keeper.set_awake(false);
                 self.control.depart(Departure::MoveAtLeisure);
             }
         }
@@ -349,6 +358,10 @@ impl<A: Kind> KeyRun<'_, A> {
                 && !self.control.has_ended()
             {
                 return true;
+            }
+            // An actor that was idle, or has asked to end, is not started again (KG-1).
+            if !self.inbox.is_evicted() && !self.keeper.schedule.lock().has_crashed {
+                self.keeper.set_awake(false);
             }
             // Nobody will confirm the checkpoint of an orphan, so it does not wait. That of a minority is in its
             // replica, from where it is copied once there is a majority.

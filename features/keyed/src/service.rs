@@ -130,14 +130,15 @@ impl<A: Kind> Keyed<A> {
             let mut settled = !shards.must_claim(shard, &view);
             let replica = shards.replicas.get(shard);
             status.running += replica.running.len();
+            let stored = replica.stored_keys("").filter(|(_, entry)| entry.has_contents()).count();
             if let Some(held) = &replica.ownership {
-                status.keys += replica.stored_keys("").count();
+                status.keys += stored;
                 settled &= view.owner(shard) == Some(shards.me)
                     && held.backup == view.backup(shard, shards.me)
                     && held.progress == Progress::Done
                     && held.awaited.is_empty();
             } else {
-                status.copies += replica.stored_keys("").count();
+                status.copies += stored;
             }
             status.unsettled_shards += usize::from(!settled);
         }

@@ -126,7 +126,9 @@ impl From<RequestError> for HttpError {
                 with(StatusCode::SERVICE_UNAVAILABLE).retry_after(retry_after)
             }
             RequestError::Rejected(Why::TooLarge { .. }) => with(StatusCode::PAYLOAD_TOO_LARGE),
-            RequestError::Rejected(Why::Incompatible(_) | Why::Denied(_)) => {
+            RequestError::Rejected(ref why @ (Why::Incompatible(_) | Why::Denied(_)))
+                if !why.is_denied_for_now() =>
+            {
                 with(StatusCode::INTERNAL_SERVER_ERROR)
             }
             RequestError::Rejected(_) => {

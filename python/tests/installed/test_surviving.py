@@ -282,6 +282,32 @@ class Surviving(Nodes):
         carts = [items for items, _ in get([Cart.keyed(key).add.remote("milk") for key in keys])]
         self.assertEqual(carts, [[key, "tea", "milk"] for key in keys])
 
+    def test_an_answered_deletion_of_a_key_outlives_its_node(self):
+        self.grow_to(3)
+        self.join()
+
+        @mobula.actor
+        class Voucher:
+            def __init__(self, key):
+                self.cents = 0
+
+            @mobula.stored
+            def add(self, cents):
+                self.cents += cents
+                return self.cents, os.getppid()
+
+            @mobula.stored
+            def redeem(self):
+                mobula.exit_actor()
+
+        vouchers = [Voucher.keyed(str(number)) for number in range(30)]
+        eventually(lambda: len({node for _, node in get([it.add.remote(500) for it in vouchers])}) == 3)
+        get([voucher.redeem.remote() for voucher in vouchers])
+        self.end(next(iter(self.nodes)), SIGKILL)
+        eventually(lambda: len(mobula.status()["nodes"]) == 2)
+        self.assertEqual(mobula.list_keys(Voucher), [])
+        self.assertEqual([cents for cents, _ in get([it.add.remote(0) for it in vouchers])], [0] * 30)
+
     def test_keys_that_need_a_majority_are_not_served_by_the_last_of_three_nodes(self):
         for _ in range(3):
             self.start(next(self.names), arguments=("python", "--keys-need-majority"))

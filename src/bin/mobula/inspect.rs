@@ -1,12 +1,13 @@
 //! The command `inspect`, which shows the state of a running actor, and lists keys.
 
 use std::error::Error;
+use std::time::SystemTime;
 
 use clap::{ArgGroup, Args};
 use mobula::Node;
 use mobula::net::{Rights, Verb};
 use mobula::node::ActorState;
-use mobula::node::keys::Directory;
+use mobula::node::keys::{Directory, ReminderStatus};
 use mobula_command::{ConnectArgs, as_visitor, printable};
 
 #[derive(Debug, Args)]
@@ -20,6 +21,9 @@ pub(crate) struct InspectArgs {
     /// The kind of a keyed actor.
     #[arg(long, value_name = "KIND")]
     keyed: Option<String>,
+    /// Show the reminders of the key instead of its state.
+    #[arg(long, requires = "name", conflicts_with = "tree")]
+    reminders: bool,
     #[command(flatten)]
     cluster: ConnectArgs,
 }
@@ -30,7 +34,7 @@ pub(crate) fn inspect(flags: &InspectArgs) -> Output {
     let rights = Rights::of([Verb::Members, Verb::Checkpoint]);
     as_visitor(&flags.cluster, rights, async |node| match (&flags.tree, &flags.name) {
         (Some(tree), Some(child)) => child_state(node, tree, child).await,
-        (_, key) => keyed(node, flags.keyed.as_deref().unwrap_or_default(), key.as_deref()).await,
+        _ => keyed(node, flags).await,
     })
 }
 
@@ -48,7 +52,8 @@ async fn child_state(node: &Node, tree: &str, child: &str) -> Output {
     states.iter().map(shown).collect()
 }
 
-async fn keyed(node: &Node, kind: &str, key: Option<&str>) -> Output {
+async fn keyed(node: &Node, flags: &InspectArgs) -> Output {
+    let kind = flags.keyed.as_deref().unwrap_or_default();
     let hosts = Directory::of(node, &format!("keyed:{kind}"));
     let explained = |error| -> Box<dyn Error> {
         if hosts.view().hosts.is_empty() {
@@ -58,13 +63,28 @@ async fn keyed(node: &Node, kind: &str, key: Option<&str>) -> Output {
             Box::new(error)
         }
     };
-    match key {
+    match &flags.name {
+        Some(key) if flags.reminders => {
+            let reminders = hosts.reminders_of(key).await.map_err(explained)?;
+            let shown = Vec::from_iter(reminders.iter().map(reminder_json));
+            Ok(serde_json::to_string_pretty(&shown)? + "\n")
+        }
         Some(key) => json(key, &hosts.state_of(key).await.map_err(explained)?),
         None => {
             let keys = hosts.list_keys().await.map_err(explained)?;
             Ok(keys.iter().map(|key| printable(key) + "\n").collect())
         }
     }
+}
+
+fn reminder_json(reminder: &ReminderStatus) -> serde_json::Value {
+    let rest = reminder.due.duration_since(SystemTime::now()).unwrap_or_default();
+    serde_json::json!({
+        "name": reminder.name,
+        "due_in_s": rest.as_secs(),
+        "period_s": reminder.period.map(|period| period.as_secs_f64()),
+        "failures": reminder.failures,
+    })
 }
 
 fn json(name: &str, state: &ActorState) -> Output {

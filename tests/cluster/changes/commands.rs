@@ -42,6 +42,11 @@ async fn inspect_shows_the_present_state_of_a_child_or_a_key() {
     let anna = json!({ "key": "anna", "visits": 2 });
     assert_eq!(state(&["--keyed", "test.session", "anna"]).await, anna);
     assert_eq!(inspect(&["--keyed", "test.session"]).await, (0, "anna\nben\n".into()));
+    node.keyed::<Session>("ben").close_tomorrow().timeout(PATIENCE).await.unwrap();
+    let mut reminders = state(&["--keyed", "test.session", "ben", "--reminders"]).await;
+    assert!((86_000..=86_400).contains(&reminders[0]["due_in_s"].take().as_u64().unwrap()));
+    let close = json!({ "name": "close", "due_in_s": null, "period_s": null, "failures": 0 });
+    assert_eq!(reminders, json!([close]));
 
     let (code, text) = inspect(&["--keyed", "test.session", "cleo"]).await;
     assert!(code == 1 && text.contains("it is not running"), "{text}");

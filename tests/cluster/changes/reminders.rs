@@ -118,7 +118,6 @@ async fn a_key_with_a_timer_starts_on_its_new_owner_without_a_message() {
     let first = cluster.add(&program(DAY)).await;
     for key in &keys {
         first.keyed::<Alarm>(key).set_timer(DAY).timeout(PATIENCE).await.unwrap();
-        first.keyed::<Alarm>(format!("no {key}")).cancel("").timeout(PATIENCE).await.unwrap();
     }
     let all_start_on = async |node: &Node| {
         let is_there = |key| STARTS.lock().unwrap().get(key).copied() == node.id();
@@ -133,7 +132,7 @@ async fn a_key_with_a_timer_starts_on_its_new_owner_without_a_message() {
         second.keyed::<Alarm>(key).cancel("").await.unwrap();
     }
     let third = cluster.add(&program(DAY)).await;
-    let has_all = |status: KeyedStatus| status.keys + status.copies == 2 * keys.len();
+    let has_all = |status: KeyedStatus| status.keys + status.copies == keys.len();
     eventually(async || third.keyed_status::<Alarm>().is_some_and(has_all)).await;
     cluster.kill(&second);
     all_start_on(&third).await;

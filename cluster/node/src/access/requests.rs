@@ -83,7 +83,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ("mobula.keys/1", &[
         (&["Settle", "Leaving", "List", "Full"], Anybody, Ordinary),
         (&["Room"], Right(Message), Ordinary),
-        (&["Keys", "State"], Right(Checkpoint), Ordinary),
+        (&["Keys", "State", "Reminders"], Right(Checkpoint), Ordinary),
         (&["Kill"], Right(End), DestroysState),
     ]),
     ("mobula.loans/1", &[

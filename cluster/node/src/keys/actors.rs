@@ -1,10 +1,13 @@
 //! Lists the keys of a kind, shows their states and kills their actors, from any node.
 
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use mobula_actors::id::NodeId;
 use mobula_actors::{CallError, Control, DEADLINE_DEFAULT, Reply, Why};
+use mobula_decisions::machine::SharedSort;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -12,6 +15,7 @@ use super::VIEW_INTERVAL;
 use super::directory::Directory;
 use super::protocol::KeyMsg;
 use super::view::{Shard, shard_of};
+use crate::extension::is_of_previous_release;
 use crate::hosting::state::ActorState;
 
 /// The keyed actors of one kind on a host.
@@ -24,6 +28,31 @@ pub trait KeyedActors: Send + Sync + 'static {
 
     /// Returns what there is of a key; `None` if its shard is not served here.
     fn find(&self, key: &str) -> Option<ActorAndCheckpoint>;
+
+    /// Returns the stored reminders of a key, with the same `None`.
+    fn reminders(&self, key: &str) -> Option<Vec<ReminderStatus>>;
+}
+
+/// A reminder of a key, as an operator sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ReminderStatus {
+    /// The name under which the actor has set it.
+    pub name: String,
+    /// When it comes next, by the clock of the node that has the key.
+    pub due: SystemTime,
+    /// Its period, if it repeats.
+    pub period: Option<Duration>,
+    /// How often in a row it has failed on that node.
+    pub failures: u32,
+}
+
+impl ReminderStatus {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(name: &str, due: SystemTime, period: Option<Duration>, failures: u32) -> Self {
+        Self { name: name.to_owned(), due, period, failures }
+    }
 }
 
 /// The running actor of a key, and its latest checkpoint.
@@ -59,6 +88,26 @@ impl Directory {
         let label = self.label();
         let request = |state| KeyMsg::State { label: label.into(), key: key.into(), state };
         self.ask_owner(shard_of(key), &request).await
+    }
+
+    /// Returns the reminders of a key, the earliest first, without starting its actor.
+    ///
+    /// # Errors
+    /// As for [`list_keys`](Self::list_keys), or if a host is of the previous release.
+    #[doc(hidden)]
+    pub async fn reminders_of(&self, key: &str) -> Result<Vec<ReminderStatus>, CallError> {
+        let is_old =
+            |host: &NodeId| self.node().is_some_and(|it| is_of_previous_release(&it, *host));
+        if self.view().hosts.iter().any(is_old) {
+            let why = "hosts of the previous release cannot show reminders: finish the upgrade";
+            return Err(CallError::Rejected(Why::Incompatible(why.into())));
+        }
+        let label = self.label();
+        let request =
+            |reminders| KeyMsg::Reminders { label: label.into(), key: key.into(), reminders };
+        let mut reminders = self.ask_owner(shard_of(key), &request).await?;
+        reminders.shared_sort_by_key(|reminder| reminder.due);
+        Ok(reminders)
     }
 
     /// Kills the actor of a key. All hosts are told, since one that is stuck cannot follow its shard.

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use mobula_actors::carrier::KeyResolver;
 
+pub use self::actors::ReminderStatus;
 #[doc(hidden)]
 pub use self::actors::{ActorAndCheckpoint, KeyPage, KeyedActors};
 pub use self::carrier::{KeyCarrier, check_key};

@@ -7,7 +7,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{Reply, SpawnBoxed, protocol};
 use serde::{Deserialize, Serialize};
 
-use super::actors::KeyPage;
+use super::actors::{KeyPage, ReminderStatus};
 use super::directory::Directory;
 use super::lists::KindLists;
 use super::routes::CONFIRM_TIMEOUT;
@@ -34,6 +34,8 @@ pub(crate) enum KeyMsg {
     Keys { label: String, shard: Shard, from: String, page: Reply<Option<KeyPage>> },
     /// Asks for the state of a key, with the same `None`.
     State { label: String, key: String, state: Reply<Option<ActorState>> },
+    /// Asks for the reminders of a key, with the same `None`. Nodes of 0.5.0 lack this request.
+    Reminders { label: String, key: String, reminders: Reply<Option<Vec<ReminderStatus>>> },
 }
 protocol!(KeyMsg = "mobula.keys/1", cold);
 
@@ -87,6 +89,9 @@ impl KeyMsg {
             }
             Self::Keys { label, shard, from, page } => {
                 page.send(actors(&label).and_then(|actors| actors.keys(shard, &from)));
+            }
+            Self::Reminders { label, key, reminders } => {
+                reminders.send(actors(&label).and_then(|actors| actors.reminders(&key)));
             }
             Self::State { label, key, state } => {
                 state.send(match actors(&label).and_then(|actors| actors.find(&key)) {

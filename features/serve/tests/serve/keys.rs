@@ -58,7 +58,7 @@ impl Actor for Pocket {
     type Msg = JarMsg;
 
     async fn start(key: String, _: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(Self(key, 0))
+        if key == "torn" { Err(Fault::new("the tailor is away")) } else { Ok(Self(key, 0)) }
     }
 
     async fn handle(&mut self, message: JarMsg, _: &mut Context<Self>) -> Result<(), Fault> {
@@ -157,6 +157,7 @@ async fn a_keyed_actor_answers_and_refuses_a_key_that_it_could_not_honour() {
             ("POST /pockets/left/coins", "5", 200, "5"),
             ("POST /pockets/left/coins key=1", "5", 400, "stores no answers"),
             ("GET /pockets/left", "", 200, r#"["left",5]"#),
+            ("GET /pockets/torn", "", 503, "the tailor is away"),
             ("POST /pockets//coins", "5", 404, "is empty"),
         ],
     )
