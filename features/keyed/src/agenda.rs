@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use mobula_actors::Kind;
 use mobula_node::keys::hash_of;
+use tokio::sync::watch;
+use tokio::time::sleep;
 
 use crate::limits::DELETION_MEMORY;
 use crate::protocol::{Entry, Millis, Reminder, millis, now};
@@ -21,14 +23,17 @@ use crate::sharding::Shard;
 use crate::shards::Shards;
 use crate::subscriptions::is_list;
 
-/// How often the agendas are looked at, which is how late a key that sleeps can get its reminder.
+/// The pause between two looks at the agendas, which is how late a key that sleeps can get its reminder.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest wait for a time without a look at the clock, which can be set.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// When the keys of one shard need attention. An item can be outdated, so the entry is asked again.
 #[derive(Default)]
 pub(crate) struct Agenda {
     items: BTreeSet<(Millis, String)>,
     expiry: Option<Millis>,
+    alarm: watch::Sender<Millis>,
 }
 
 #[derive(Clone, Copy)]
@@ -40,14 +45,16 @@ enum Task {
 }
 
 impl Agenda {
-    pub(crate) fn new(expiry: Option<Duration>) -> Self {
-        Self { items: BTreeSet::new(), expiry: expiry.map(millis) }
+    pub(crate) fn new(expiry: Option<Duration>, alarm: watch::Sender<Millis>) -> Self {
+        Self { items: BTreeSet::new(), expiry: expiry.map(millis), alarm }
     }
 
     /// Adds what the entry needs next, for `earliest` or later.
     pub(crate) fn add(&mut self, key: &str, entry: &Entry, earliest: Millis) {
-        self.items
-            .extend(self.next(key, entry).map(|(due, _)| (due.max(earliest), key.to_owned())));
+        if let Some((due, _)) = self.next(key, entry) {
+            self.items.insert((due.max(earliest), key.to_owned()));
+            self.set_alarm(due.max(earliest));
+        }
     }
 
     pub(crate) fn remove(&mut self, key: &str, entry: &Entry) {
@@ -60,8 +67,17 @@ impl Agenda {
         self.items.clear();
     }
 
+    fn set_alarm(&self, due: Millis) {
+        self.alarm.send_if_modified(|alarm| due < std::mem::replace(alarm, due.min(*alarm)));
+    }
+
+    /// If no item is due, this sets the alarm for the first one.
     fn pop_due(&mut self, now: Millis) -> Option<String> {
-        self.items.first().filter(|(due, _)| *due <= now)?;
+        let (due, _) = self.items.first()?;
+        if *due > now {
+            self.set_alarm(*due);
+            return None;
+        }
         self.items.pop_first().map(|(_, key)| key)
     }
 
@@ -78,18 +94,38 @@ impl Agenda {
     }
 }
 
+/// Waits until the clock shows `due`, or until `change` completes. `Millis::MAX` is never reached.
+pub(crate) async fn sleep_until(due: Millis, change: impl Future) {
+    let clock = async {
+        while let rest @ 1.. = due.saturating_sub(now()) {
+            sleep(Duration::from_millis(rest).min(CLOCK_INTERVAL)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = change => {}
+        () = clock, if due < Millis::MAX => {}
+    }
+}
+
 impl<A: Kind> Shards<A> {
-    /// Does what is due, until the node ends.
+    /// Does what is due.
     pub(crate) async fn follow_agendas(self: Arc<Self>) {
-        while self.directory.node().is_some() {
-            let now = now();
+        let mut alarm = self.replicas.alarm.subscribe();
+        loop {
+            let (due, now) = (*alarm.borrow_and_update(), now());
+            if due > now {
+                sleep_until(due, alarm.changed()).await;
+                continue;
+            }
+            self.replicas.alarm.send_replace(Millis::MAX);
             for shard in 0..=Shard::MAX {
                 while let Some((key, task)) = self.next_task(shard, now) {
                     self.carry_out(shard, &key, task, now);
                     tokio::task::coop::consume_budget().await;
                 }
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            sleep(LOOK_INTERVAL).await;
         }
     }
 

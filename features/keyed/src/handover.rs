@@ -56,6 +56,7 @@ impl<A: Kind> Shards<A> {
             };
             shards.iter().filter_map(release).collect()
         });
+        self.replicas.lost.notify_one();
     }
 
     /// Gives the actors of the shards a moment to end, and returns the keys that are still leaving.
@@ -227,9 +228,9 @@ impl<A: Kind> Shards<A> {
         sleep(VIEW_INTERVAL).await;
     }
 
-    /// Finds out which awaited keys have arrived (KH-1), until the node ends.
+    /// Finds out which awaited keys have arrived (KH-1).
     pub(crate) async fn follow_leavers(self: Arc<Self>) {
-        while self.directory.node().is_some() {
+        loop {
             sleep(VIEW_INTERVAL).await;
             let mut awaited = BTreeMap::<NodeId, BTreeSet<(Shard, u64)>>::new();
             for shard in 0..=Shard::MAX {
@@ -240,10 +241,7 @@ impl<A: Kind> Shards<A> {
                 }
             }
             if awaited.is_empty() {
-                // A timeout only means that it is time to see whether the node has ended.
-                let _ =
-                    tokio::time::timeout(Duration::from_secs(1), self.replicas.awaits.notified())
-                        .await;
+                self.replicas.awaits.notified().await;
             }
             join_all(awaited.into_iter().map(|(host, shards)| self.ask_for_leavers(host, shards)))
                 .await;

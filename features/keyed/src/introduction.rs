@@ -36,7 +36,11 @@ impl<A: Kind> Shards<A> {
 
     /// Waits until this node has peers and knows all hosts that they know.
     pub(crate) async fn get_introduced(self: Arc<Self>) {
-        while let Some(node) = self.directory.node() {
+        loop {
+            self.directory
+                .until(|_| self.directory.node().is_some_and(|it| !peers(&it).is_empty()))
+                .await;
+            let Some(node) = self.directory.node() else { return };
             if self.knows_all_hosts(node).await {
                 return self.introduced.store(true, Ordering::SeqCst);
             }

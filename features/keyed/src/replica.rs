@@ -145,7 +145,10 @@ impl Replica {
         if let Some(previous) = self.entries.get(key) {
             self.agenda.remove(key, previous);
         }
-        self.agenda.add(key, &entry, 0);
+        // The end of a run and a takeover put the other entries on the agenda.
+        if entry.is_deleted() || (self.ownership.is_some() && !self.running.contains_key(key)) {
+            self.agenda.add(key, &entry, 0);
+        }
         self.entries.insert(key.to_owned(), entry);
     }
 

@@ -40,22 +40,30 @@ struct ShardTransfer {
 impl<A: Kind> Shards<A> {
     /// Replicates until the node ends.
     pub(crate) async fn keep_replicated(self: Arc<Self>) {
+        let mut views = self.directory.changes();
         // Each round starts at another shard, so that busy shards cannot starve the others.
         for first in (0..=Shard::MAX).cycle().step_by(ROUND_STRIDE) {
             if self.directory.node().is_none() {
                 return;
             }
             let view = self.directory.view();
-            let round = self.collect(first, &view);
+            // The view of a node that has ended is empty. That must not be taken to mean that its shards
+            // need no backup (KB-1), and neither must that of a minority.
+            let may_copy = !view.hosts.is_empty() && self.majority.vouches_for(&view);
+            let round = if may_copy { self.collect(first, &view) } else { BTreeMap::new() };
             let sent =
                 join_all(round.into_iter().map(|(backup, batch)| self.send(backup, batch))).await;
-            self.discard_spare_copies(&view).await;
+            let has_discarded = self.discard_spare_copies(&view).await;
             // A backup that has not answered gets a pause, even if further changes are waiting.
-            if sent.contains(&false) {
+            if sent.contains(&false) || !may_copy {
                 tokio::time::sleep(VIEW_INTERVAL).await;
             } else if sent.is_empty() {
-                // A timeout only means that it is time to look at the view again.
-                let _ = tokio::time::timeout(VIEW_INTERVAL, self.replicas.changed.notified()).await;
+                tokio::select! {
+                    biased;
+                    () = self.replicas.changed.notified() => {}
+                    Ok(()) = views.changed() => {}
+                    () = tokio::time::sleep(VIEW_INTERVAL), if !has_discarded => {}
+                }
             }
             tokio::task::coop::consume_budget().await;
         }
@@ -64,11 +72,6 @@ impl<A: Kind> Shards<A> {
     /// Returns the transfers of one round by their backup. Together they fill about one page.
     fn collect(&self, first: Shard, view: &View) -> BTreeMap<Option<NodeId>, Vec<ShardTransfer>> {
         let mut round = BTreeMap::<_, Vec<_>>::new();
-        // The view of a node that has ended is empty. That must not be taken to mean that its shards
-        // need no backup (KB-1), and neither must that of a minority.
-        if view.hosts.is_empty() || !self.majority.vouches_for(view) {
-            return round;
-        }
         let mut room = PAGE_BYTES;
         for shard in (first..=Shard::MAX).chain(0..first) {
             let backup = view.backup(shard, self.me);
@@ -129,11 +132,12 @@ impl<A: Kind> Shards<A> {
     fn resign(&self, transfer: &ShardTransfer) {
         let shard = transfer.update.shard;
         self.replicas.get(shard).ownership.take_if(|held| held.since == transfer.since);
-        self.activations.evict(|other| other == shard);
+        self.note_loss(shard);
     }
 
-    /// Tells the other hosts to drop the shards that are complete on their backups (KB-2).
-    async fn discard_spare_copies(&self, view: &View) {
+    /// Tells the other hosts to drop the shards that are complete on their backups (KB-2). Returns whether all have
+    /// answered.
+    async fn discard_spare_copies(&self, view: &View) -> bool {
         let copied = |shard| {
             let replica = self.replicas.get(shard);
             let held = replica.serving().filter(|held| held.progress == Progress::Copied)?;
@@ -148,7 +152,7 @@ impl<A: Kind> Shards<A> {
         });
         // If a host has not answered, the next round asks all of them again.
         if join_all(discards).await.contains(&None) {
-            return;
+            return false;
         }
         for (shard, term, _) in copied {
             if let Some(held) =
@@ -157,6 +161,7 @@ impl<A: Kind> Shards<A> {
                 held.progress = Progress::Done;
             }
         }
+        true
     }
 }
 

@@ -17,15 +17,15 @@
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::spawner::{IntoSeed, Local, Order, Request, Site, start_here};
 use mobula_actors::{Activity, ActorRef, Control, Departure, Engine, Exit, Kind, SpawnError, Why};
 use mobula_node::keys;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use crate::agenda::sleep_until;
 use crate::keeper::{KeyCheckpoints, Running};
 use crate::limits::{HANDOVER_TIMEOUT, RETRY_PAUSE, VIEW_INTERVAL};
 use crate::options::KeyedOptions;
@@ -37,8 +37,6 @@ use crate::subscriptions::Subscribers;
 
 /// How many times an actor is probed within its idle timeout.
 const IDLE_PROBES: u32 = 4;
-/// The longest wait for a reminder without a look at the clock, which can be set.
-const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Runner<A: Kind> {
     pub(crate) engine: Engine,
@@ -253,22 +251,16 @@ impl<A: Kind> KeyRun<'_, A> {
                 self.keeper.reminded.notified().await;
                 continue;
             };
-            // Most actors have no reminders. The box keeps the timer out of their memory.
-            Box::pin(async {
-                let rest = Duration::from_millis(due.saturating_sub(now()));
-                if !rest.is_zero() {
-                    // Either way, it is time to look again.
-                    let _ =
-                        timeout(rest.min(CLOCK_INTERVAL), self.keeper.reminded.notified()).await;
-                    return;
-                }
-                self.keeper.deliver_reminders(&self.runner.engine, &self.actor);
-                // Reminders overtake the mailbox, so the next one waits until the actor is through with these.
-                if self.activity().await.is_none() {
-                    std::future::pending().await
-                }
-            })
-            .await;
+            if due > now() {
+                // Most actors have no reminders. The box keeps the timer out of their memory.
+                Box::pin(sleep_until(due, self.keeper.reminded.notified())).await;
+                continue;
+            }
+            self.keeper.deliver_reminders(&self.runner.engine, &self.actor);
+            // Reminders overtake the mailbox, so the next one waits until the actor is through with these.
+            if self.activity().await.is_none() {
+                std::future::pending().await
+            }
         }
     }
 

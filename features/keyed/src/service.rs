@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{ActorRef, Fault, Kind, OnPartition, SpawnBoxed};
+use mobula_actors::{ActorRef, Fault, Kind, OnPartition};
 use mobula_net::Verb;
 use mobula_node::check::Description;
 use mobula_node::keys::time_for_pipes;
@@ -15,7 +15,6 @@ use mobula_node::{
     Extension, NoNode, Node, NodeBuilder, StatusTable, StatusValue, WeakNode, extension,
 };
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Handle;
 
 use crate::limits::{IDLE_DEFAULT, VIEW_INTERVAL};
 use crate::majority::{Majority, NO_MAJORITY};
@@ -216,15 +215,15 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
         let runner = Runner::<A> { engine, replicas, options, shards: Arc::downgrade(&shards) };
         self.activations.start(Some(&node), Arc::new(runner))?;
         let shards = self.shards.get_or_init(|| shards);
-        Handle::current().spawn_boxed(shards.clone().get_introduced());
-        Handle::current().spawn_boxed(shards.clone().keep_balanced());
-        Handle::current().spawn_boxed(shards.clone().keep_replicated());
-        Handle::current().spawn_boxed(shards.clone().follow_leavers());
-        Handle::current().spawn_boxed(shards.clone().follow_agendas());
+        shards.run(shards.clone().get_introduced());
+        shards.run(shards.clone().keep_balanced());
+        shards.run(shards.clone().keep_replicated());
+        shards.run(shards.clone().follow_leavers());
+        shards.run(shards.clone().follow_agendas());
         if waits {
             // So a healthy node is ready when its start returns.
             shards.prove_majority().await;
-            Handle::current().spawn_boxed(shards.clone().follow_majority());
+            shards.run(shards.clone().follow_majority());
         }
         Ok(())
     }

@@ -8,11 +8,11 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{ActorRef, CallError, Kind, Reply, SpawnBoxed, Why};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::agenda::Agenda;
 use crate::majority::Majority;
-use crate::protocol::{KeyedMsg, PAGE_BYTES, Request, Update};
+use crate::protocol::{KeyedMsg, Millis, PAGE_BYTES, Request, Update};
 use crate::replica::Replica;
 use crate::sharding::{Activations, Directory, Shard};
 use crate::subscriptions::Subscribers;
@@ -27,16 +27,23 @@ pub(crate) struct Replicas {
     pub(crate) changed: Notify,
     /// Keys may have begun to be awaited.
     pub(crate) awaits: Notify,
+    /// This node has lost a shard, which it may have to claim again.
+    pub(crate) lost: Notify,
+    /// When the first item of any agenda is due.
+    pub(crate) alarm: watch::Sender<Millis>,
     pub(crate) subscribers: OnceLock<Weak<dyn Subscribers>>,
 }
 
 impl Replicas {
     pub(crate) fn new(expiry: Option<Duration>) -> Self {
-        let replica = |_| Mutex::new(Replica::new(Agenda::new(expiry)));
+        let alarm = watch::Sender::new(Millis::MAX);
+        let replica = |_| Mutex::new(Replica::new(Agenda::new(expiry, alarm.clone())));
         Self {
             shards: (0..=Shard::MAX).map(replica).collect(),
             changed: Notify::new(),
             awaits: Notify::new(),
+            lost: Notify::new(),
+            alarm,
             subscribers: OnceLock::new(),
         }
     }
@@ -63,6 +70,24 @@ pub(crate) struct Shards<A: Kind> {
 }
 
 impl<A: Kind> Shards<A> {
+    /// Runs a task until the node ends.
+    pub(crate) fn run(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let directory = self.directory.clone();
+        Handle::current().spawn_boxed(async move {
+            tokio::select! {
+                biased;
+                () = task => {}
+                () = directory.node_ended() => {}
+            }
+        });
+    }
+
+    /// Ends the actors of a shard that has a later owner.
+    pub(crate) fn note_loss(&self, shard: Shard) {
+        self.activations.evict(|other| other == shard);
+        self.replicas.lost.notify_one();
+    }
+
     /// Calls another host. Failures are not told apart: the next round tries again with a new view.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
@@ -179,7 +204,7 @@ impl<A: Kind> Shards<A> {
         let has_stale_actors = was_serving && replica.ownership.is_none();
         drop(replica);
         if has_stale_actors {
-            self.activations.evict(|other| other == shard);
+            self.note_loss(shard);
         }
         true
     }

@@ -21,10 +21,10 @@ use crate::shards::Shards;
 const MOVING_MAX: usize = 16;
 
 impl<A: Kind> Shards<A> {
-    /// Takes over shards until the node ends.
+    /// Takes over the shards that this node lacks.
     pub(crate) async fn keep_balanced(self: Arc<Self>) {
-        let mut lost = 0;
-        while self.directory.node().is_some() {
+        let (mut lost, mut views) = (0, self.directory.changes());
+        loop {
             let view = self.directory.view();
             let missing = (0..=Shard::MAX).filter(|shard| self.must_claim(*shard, &view));
             let missing: Vec<_> = missing.take(MOVING_MAX).collect();
@@ -40,7 +40,15 @@ impl<A: Kind> Shards<A> {
                     "the hosts that had copies of some shards are dead or cut off, so the keys of those start with empty state: lose only one host at a time, or use entities"
                 );
             }
-            tokio::time::sleep(VIEW_INTERVAL).await;
+            if missing.is_empty() {
+                tokio::select! {
+                    biased;
+                    Ok(()) = views.changed() => {}
+                    () = self.replicas.lost.notified() => {}
+                }
+            } else {
+                tokio::time::sleep(VIEW_INTERVAL).await;
+            }
         }
     }
 

@@ -76,6 +76,8 @@ impl Rosters {
         let hosts = node.as_ref().map(|node| latest.1.next_hosts(node, node.members()));
         let hosts = hosts.unwrap_or_default();
         if hosts != latest.1.hosts {
+            // Whoever finds a change has it announced, since others only wait for that.
+            node.as_ref().and_then(Node::cluster).inspect(|it| it.peers.changed.notify_waiters());
             latest.1 =
                 Arc::new(Roster { number: latest.1.number + 1, hosts, views: Mutex::default() });
         }
