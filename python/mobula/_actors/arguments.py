@@ -28,7 +28,7 @@ class Arguments:
 
     def report_overridden(self, instance: Any, constructed: dict[str, Any], saved: Buffer) -> None:
         """`instance` had the attributes `constructed` before it was restored from `saved`."""
-        earlier, restored = state.checksums_in(saved), state.attributes(instance)
+        earlier, restored = state.notes_in(saved), state.attributes(instance)
         for name, value in self.values.items():
             if name not in earlier or earlier[name] == self.checksums[name]:
                 continue

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import OrderedDict
+from functools import cache
 from typing import Any, NamedTuple
 
 from .._runtime.errors import ActorExit
 from .._runtime.frames import Request, frame
+from .._runtime.notes import warn
 from .._runtime.options import CONCURRENCY_MAX
 from .._runtime.session import Session
 from . import script_classes, state
@@ -39,10 +41,12 @@ class KeyHost:
 
         A call without a method only shows the state.
         """
-        _, name, constructor_args, *expiry_ms = target
+        _, name, constructor_args, *options = target
+        # Callers of earlier releases send fewer options.
+        expiry_ms, origin = options + [0, None][len(options) :]
         if name is None:
-            return state.shown(_construct(cls, constructor_args, saved).instance) if saved else None
-        constructed = self._take(key, saved, cls) or _construct(cls, constructor_args, saved)
+            return state.shown(_construct(cls, constructor_args, saved, origin).instance) if saved else None
+        constructed = self._take(key, saved, cls) or _construct(cls, constructor_args, saved, origin)
         method = getattr(constructed.instance, name)
         try:
             result = method(*args, **kwargs)
@@ -51,8 +55,9 @@ class KeyHost:
         except ActorExit:
             self.session.writer.send(frame(Request.KEY_STATE, number, argument=1))
             return None
-        saved = b"".join(state.save(constructed.instance, constructed.names))
-        how_to_keep = (expiry_ms[0] if expiry_ms else 0) << 1 | state.is_stored(method)
+        notes = {"module": origin} if origin else None
+        saved = b"".join(state.save(constructed.instance, constructed.names, (), notes))
+        how_to_keep = expiry_ms << 1 | state.is_stored(method)
         self.session.writer.send(frame(Request.KEY_STATE, number, [saved], how_to_keep))
         with self.lock:
             self.instances[key] = saved, constructed
@@ -69,9 +74,20 @@ class KeyHost:
         return constructed if type(constructed.instance) is cls else None
 
 
-def _construct(cls: type, args: Any, saved: bytes) -> Constructed:
+def _construct(cls: type, args: Any, saved: bytes, origin: str | None) -> Constructed:
     instance = cls(*args)
     names = state.names(instance)
     if saved:
+        _check_origin(cls.__qualname__, state.notes_in(saved).get("module"), origin)
         state.restore(instance, saved)
     return Constructed(instance, names)
+
+
+@cache
+def _check_origin(name: str, stored: str | None, own: str | None) -> None:
+    """Warns once. A file that is run as a script, or from another root, lacks the names of its packages."""
+    if stored and own and not f".{stored}".endswith(f".{own}") and not f".{own}".endswith(f".{stored}"):
+        warn(
+            f"{own}.{name} has got the state of a key from {stored}.{name}, since they have one name: "
+            f"give it another with the option `name`, or `name={name!r}` if they are to share their keys"
+        )

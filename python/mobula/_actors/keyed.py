@@ -32,6 +32,9 @@ _origins: dict[str, tuple[str, set[str]]] = {}
 class Keys:
     """What all keys of a class share in one process."""
 
+    #: The module that is stored with each state. Pickles of earlier releases lack this attribute.
+    origin: str | None = None
+
     def __init__(self, code: ActorCode, options: Options) -> None:
         defaults = Options()._asdict()
         refused = [
@@ -44,6 +47,7 @@ class Keys:
         self.name: str = options.name or code.target.__qualname__
         if not options.name:
             _check_namesakes(code.target)
+            self.origin = _module_of(code.target)
         self.expiry_ms = () if options.expire_after is None else (round(options.expire_after * 1_000),)
         self.takes_key = _accepts(code.signature, "key")
         if not self.takes_key and not _accepts(code.signature):
@@ -80,7 +84,7 @@ class Keys:
         session = current()
         code, digest = self.code.store(session)
         stored_key = store(session, ([f"{self.name}/{key}".encode()], ()))
-        target = digest, method, (key,) if self.takes_key else (), *self.expiry_ms
+        target = digest, method, (key,) if self.takes_key else (), *(self.expiry_ms or (0,)), self.origin
         router = self._router(session, submitter)
         handle = submitter.submit(router, Mode.KEYED, target, args, kwargs, code, stored_key)
         return ObjectRef(handle, submitter.name)
@@ -140,12 +144,25 @@ class KeyedHandle:
         return KeyedHandle, (self._mobula_keys, self._mobula_key)
 
 
-def _check_namesakes(cls: type) -> None:
-    """A script that is also imported has its classes in two modules, but their methods in one file."""
+def _files_of(cls: type) -> set[str]:
     methods = [inspect.unwrap(it) for it in vars(cls).values() if inspect.isfunction(it)]
     paths = (it.__code__.co_filename for it in methods if inspect.isfunction(it))
     # Generated methods, as of a dataclass, have no file.
-    files = {os.path.abspath(it) for it in paths if it.endswith(".py")}
+    return {os.path.abspath(it) for it in paths if it.endswith(".py")}
+
+
+def _module_of(cls: type) -> str | None:
+    """Returns a name that is the same in every directory. A script has that of its file."""
+    if cls.__module__ not in ("__main__", "__mp_main__"):
+        return cls.__module__
+    names = [os.path.basename(it).removesuffix(".py") for it in _files_of(cls)]
+    # The file of a notebook's cell has a number, which changes with each edit.
+    return names[0] if len(names) == 1 and not names[0].isdigit() else None
+
+
+def _check_namesakes(cls: type) -> None:
+    """A script that is also imported has its classes in two modules, but their methods in one file."""
+    files = _files_of(cls)
     module, known = _origins.setdefault(cls.__qualname__, (cls.__module__, files))
     if module != cls.__module__ and files != known:
         _note_shared_keys(f"{module}.{cls.__qualname__} and {cls.__module__}.{cls.__qualname__}")

@@ -3,8 +3,8 @@
 A saved state is a pickled value, followed by the numbers of the references in it and their count. Only
 references that the constructor has received can be saved, since every run receives these again.
 
-For a declared actor, the checksums of its arguments stand before those numbers: JSON, its size, and `MARK`.
-Earlier releases read past them.
+Notes can stand before those numbers: JSON, its size, and `MARK`. They are the checksums of a declared actor's
+arguments, or the module of a keyed actor. Earlier releases read past them.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ def save(
     instance: Any,
     constructed: Iterable[str],
     given: Sequence[Handle] = (),
-    checksums: Mapping[str, int] | None = None,
+    notes: Mapping[str, Any] | None = None,
 ) -> list[Buffer]:
     """Pickles the result of `__getstate__`, or else the attributes.
 
@@ -118,8 +118,8 @@ def save(
             "would not survive a restart. Pass that to the constructor, detach the other actor, or leave it "
             "out with `__getstate__`"
         )
-    if checksums:
-        text = json.dumps(checksums).encode()
+    if notes:
+        text = json.dumps(notes).encode()
         parts = [*parts, text + pack("<I", len(text)) + MARK]
     return [*parts, pack(f"<{len(handles) + 1}I", *map(given.index, handles), len(handles))]
 
@@ -145,8 +145,8 @@ def restore(instance: Any, saved: Buffer, given: Sequence[Handle] = ()) -> None:
         raise TypeError(f"`__getstate__` of {type(instance).__name__} returns no dict: add `__setstate__`")
 
 
-def checksums_in(saved: Buffer) -> dict[str, int]:
-    """Returns the `checksums` that were passed to `save`."""
+def notes_in(saved: Buffer) -> dict[str, Any]:
+    """Returns the `notes` that were passed to `save`."""
     (count,) = unpack_from("<I", saved, len(saved) - 4)
     rest = memoryview(saved)[: -4 * (count + 1)]
     if rest[-len(MARK) :] != MARK:

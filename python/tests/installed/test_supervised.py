@@ -3,6 +3,7 @@
 import asyncio
 import io
 import os
+import re
 import threading
 from contextlib import redirect_stderr
 
@@ -338,6 +339,28 @@ class Keys(WithNode):
             define("cafe", "cafe.py")
             define("cafe", "cafe.py")
         self.assertEqual(notes.getvalue().count("shop.Till and cafe.Till share their keys"), 1)
+
+    def test_a_state_from_a_class_of_another_file_is_reported_but_not_one_from_another_directory(self):
+        source = (
+            "class Desk:\n count = 0\n def add(self): self.count += 1; return self.count\n"
+            " def flush(self): print('flushed', file=__import__('sys').stderr)"
+        )
+
+        def call(module, file, **options):
+            exec(compile(source, file, "exec"), names := {"__name__": module})
+            with redirect_stderr(io.StringIO()) as notes:
+                desk = mobula.actor(names["Desk"], **options).keyed("anna")
+                count = get(desk.add.remote())
+                get(desk.flush.remote())
+                eventually(lambda: "flushed" in notes.getvalue())
+            return count, re.findall(r"\S+ has got the state of a key from [\w.]+", notes.getvalue())
+
+        self.assertEqual(call("__main__", "/v1/shop.py"), (1, []))
+        self.assertEqual(call("__main__", "/v2/shop.py"), (2, []))
+        self.assertEqual(call("apps.shop", "/v3/apps/shop.py"), (3, []))
+        warning = "chat.Desk has got the state of a key from apps.shop.Desk"
+        self.assertEqual(call("__main__", "/v3/chat.py"), (4, [warning]))
+        self.assertEqual(call("__main__", "/v3/cafe.py", name="Desk"), (5, []))
 
     def test_a_call_that_fails_changes_nothing(self):
         cart = Cart.keyed("dee")
