@@ -140,6 +140,10 @@ pub trait Protocol: Wire {
     #[doc(hidden)]
     const HAS_METHODS: bool = false;
 
+    /// The variants that `#[mobula::actor]` has made tuples of several arguments, with the names of those.
+    #[doc(hidden)]
+    const TUPLE_ARGUMENTS: &'static [(&'static str, &'static [&'static str])] = &[];
+
     /// The name under which a node's table of rights lists these messages, if they are Mobula's own.
     #[doc(hidden)]
     const LISTED_AS: Option<&'static str> =

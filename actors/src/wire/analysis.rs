@@ -6,7 +6,7 @@
 
 use std::any::{TypeId, type_name};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use scoped_tls::scoped_thread_local;
@@ -14,10 +14,11 @@ use scoped_tls::scoped_thread_local;
 use super::aliases::Aliases;
 use super::decoding::{Place, Reading, Slot, decode_into};
 use super::encoding::{Mode, encode_erased};
-use super::erased::{Decode, Encode, Error, Source};
+use super::erased::{Decode, Encode, Error, Source, Token};
+use super::named::form;
 use super::offline::Offline;
 use super::shape::{Shape, fnv};
-use super::trace::{INSTEAD, trace};
+use super::trace::{INSTEAD, SAMPLES, trace};
 use super::trial::Trial;
 use super::{Outgoing, Payloads, Wire};
 use crate::actor::{Actor, NoState};
@@ -141,10 +142,47 @@ impl Analysis {
         if self.fingerprint.is_some() {
             return None;
         }
+        self.why_refused(engine, named)
+    }
+
+    /// Returns why this type refuses a stored value.
+    #[must_use]
+    pub fn why_refused(&self, engine: &Engine, named: &[u8]) -> Option<String> {
+        self.with_stored_trial(engine, |trial| trial.read(named).err())
+    }
+
+    /// Returns a value without data for each form in which another version of this type has stored one of `values`.
+    /// It is `None` if the type refuses the value, or all that could stand in for it.
+    pub fn stand_ins(
+        &self,
+        engine: &Engine,
+        values: &mut dyn Iterator<Item = Vec<u8>>,
+    ) -> Vec<Option<Vec<u8>>> {
+        let texts = || {
+            SAMPLES
+                .iter()
+                .filter_map(|it| if let Token::Text(text) = it { Some(*text) } else { None })
+        };
+        let mut seen = HashSet::new();
+        self.with_stored_trial(engine, |trial| {
+            let is_older = |value: &Vec<u8>| {
+                let stored = form(value, "");
+                seen.insert(stored.clone())
+                    && trial.rewrite(value).is_none_or(|again| form(&again, "") != stored)
+            };
+            let stand_in = |value: Vec<u8>| {
+                trial.read(&value).ok()?;
+                texts().filter_map(|text| form(&value, text)).find(|it| trial.read(it).is_ok())
+            };
+            values.filter(is_older).map(stand_in).collect()
+        })
+    }
+
+    fn with_stored_trial<R>(&self, engine: &Engine, work: impl FnOnce(&Trial<'_>) -> R) -> R {
         let shape = || self.shape.clone();
         let mut trial = Trial::new(engine, self.sampler, &shape);
         trial.is_stored = true;
-        trial.read(named).err()
+        work(&trial)
     }
 
     fn try_as(

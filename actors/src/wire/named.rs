@@ -10,7 +10,9 @@
 
 mod digest;
 mod edits;
+mod forms;
 mod losses;
+mod order;
 mod reader;
 mod renames;
 mod samples;
@@ -23,6 +25,8 @@ use serde::Serialize;
 
 pub(super) use self::digest::digests;
 pub(super) use self::edits::{renamed, struct_to_tuple, tuple_to_struct};
+pub(super) use self::forms::form;
+pub use self::order::{in_own_order, with_order};
 pub(super) use self::reader::{Label, Target, labels, read};
 pub(super) use self::samples::{extremes, places_of_replies};
 pub(super) use self::tree::Tree;

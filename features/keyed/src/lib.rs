@@ -8,6 +8,7 @@
 //! Programs use this crate as `mobula::keyed`. The manual, with an example, is `docs/guides/actors/keyed.md`.
 
 mod agenda;
+mod check;
 mod deletion;
 mod handover;
 mod introduction;

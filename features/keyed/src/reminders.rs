@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::wire::stored;
+use mobula_actors::wire::{named, stored};
 use mobula_actors::{ActorRef, Context, Engine, Kind, Protocol, RunState};
 
 use crate::keeper::KeyCheckpoints;
@@ -127,6 +127,7 @@ fn set<A: Kind>(
 ) -> Result<(), ReminderError> {
     let message =
         stored::write_value(ctx.engine(), message, Vec::new()).map_err(ReminderError::Message)?;
+    let message = named::with_order::<A::Msg>(message);
     // The present millisecond has already begun.
     let due = now().saturating_add(delay).saturating_add(1);
     let (name, message) = (name.to_owned(), message.into());
@@ -161,7 +162,7 @@ impl KeyCheckpoints {
         due.retain(|reminder| reminder.next_attempt() <= now);
         due.sort_by_key(Reminder::next_attempt);
         for reminder in due {
-            match stored::read_value::<M>(engine, &reminder.message) {
+            match stored::read_value::<M>(engine, &named::in_own_order::<M>(&reminder.message)) {
                 Ok(message) => {
                     let keeper = self.clone();
                     ActorRef::remind_once(actor, move || {

@@ -235,7 +235,12 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
     }
 
     fn describe(&self, program: &mut Description) {
-        program.actors::<A>(&format!("keyed {}", A::NAME));
+        let subject = format!("keyed {}", A::NAME);
+        program.actors::<A>(&subject);
+        // Mobula's own kinds follow its own rules for upgrades.
+        if let Some(shards) = self.shards.get().filter(|_| !A::NAME.starts_with("mobula.")) {
+            shards.describe_stored(&subject, program);
+        }
     }
 
     fn has_made_copies(&self) -> bool {

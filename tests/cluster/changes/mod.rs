@@ -2,6 +2,8 @@
 
 #[cfg(all(feature = "cli", feature = "operate"))]
 mod check;
+#[cfg(all(feature = "cli", feature = "operate"))]
+mod check_keys;
 mod chores;
 #[cfg(feature = "cli")]
 mod commands;
@@ -13,6 +15,7 @@ mod key_options;
 mod keys;
 mod ledger;
 mod luggage;
+mod reminder_arguments;
 mod reminders;
 mod renames;
 mod schedules;

@@ -1,7 +1,8 @@
 //! The enum of messages.
 
-use proc_macro2::TokenStream;
+use proc_macro2::{TokenStream, TokenTree};
 use quote::{quote, quote_spanned};
+use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 
 use crate::parse::{Actor, Method};
@@ -22,10 +23,12 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
         }
     });
     let protocol = actor.options.protocol.as_ref().map(|name| {
+        let tuples = actor.methods.iter().map(tuple_arguments);
         quote! {
             impl ::mobula::actors::Protocol for #message {
                 const NAME: &'static str = #name;
                 const HAS_METHODS: bool = true;
+                const TUPLE_ARGUMENTS: &'static [(&'static str, &'static [&'static str])] = &[#(#tuples)*];
             }
         }
     });
@@ -48,6 +51,19 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             }
         }
     }
+}
+
+/// Lists the arguments of a subscriber under each name that serde may know its variant by.
+fn tuple_arguments(method: &Method) -> Option<TokenStream> {
+    let names = Vec::from_iter(method.function.arguments().map(|it| it.name.unraw().to_string()));
+    let marks = method.serde.iter().filter_map(|mark| mark.meta.require_list().ok());
+    let texts =
+        marks.flat_map(|it| it.tokens.clone()).filter(|it| matches!(it, TokenTree::Literal(_)));
+    let (cfgs, variant) = (&method.function.cfgs, method.variant.to_string());
+    let entry = |variant: TokenStream| quote!(#(#cfgs)* (#variant, &[#(#names),*]),);
+    let variants = texts.map(TokenStream::from).chain([quote!(#variant)]);
+    (!method.is_public() && !method.is_internal && names.len() > 1)
+        .then(|| variants.map(entry).collect())
 }
 
 fn variant(method: &Method, is_sent: bool) -> TokenStream {

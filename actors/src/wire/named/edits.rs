@@ -39,7 +39,7 @@ pub(crate) fn struct_to_tuple(mut named: &[u8]) -> Option<(Vec<u8>, Vec<&str>)> 
     named.is_empty().then_some((bytes, fields))
 }
 
-fn take_value<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn take_value<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let before = *rest;
     walk(rest, &mut |_, _| Ok(())).ok()?;
     Some(&before[..before.len() - rest.len()])

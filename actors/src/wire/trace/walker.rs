@@ -12,7 +12,7 @@ const UNNAMED: [&str; 64] = [""; 64];
 const TUPLE_MAX: usize = 16;
 
 /// What is offered to a type that asks for a text or takes anything, until it accepts one.
-pub(super) const SAMPLES: [Token<'static>; 11] = [
+pub(crate) const SAMPLES: [Token<'static>; 11] = [
     Token::Text("a"),
     Token::Text("1"),
     Token::Text("2001-02-03T04:05:06Z"),

@@ -38,6 +38,7 @@ impl NodeBuilder {
         let mut own = Description::of_kinds(&Engine::new(0, Handle::current()), self.kinds.iter());
         self.extensions.describe(&mut own);
         let mut rehearsal = Rehearsal { outline: own.outline(), ..Rehearsal::default() };
+        rehearsal.findings = own.findings_about_keys(&running);
         for outline in &running {
             rehearsal.findings.extend(own.read(outline, Direction::OldToNew));
             rehearsal.findings.extend(self.extensions.findings(&own.facts_of(outline)).await);

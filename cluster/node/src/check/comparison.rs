@@ -8,24 +8,24 @@ use serde::{Deserialize, Serialize};
 use super::{Described, Description, Effect, Finding, Part, TOPIC, new_of};
 
 /// The number of findings that are kept of one type.
-const FINDINGS_MAX: usize = 10;
+pub(super) const FINDINGS_MAX: usize = 10;
 
 /// A [`Description`] as it is sent to the other version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outline {
-    types: Vec<Samples>,
-    facts: BTreeMap<String, String>,
+    pub(super) types: Vec<Samples>,
+    pub(super) facts: BTreeMap<String, String>,
 }
 
 /// Made-up values of one type, with names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Samples {
-    subject: String,
-    part: Part,
-    protocol: String,
-    values: Vec<Vec<u8>>,
+pub(super) struct Samples {
+    pub(super) subject: String,
+    pub(super) part: Part,
+    pub(super) protocol: String,
+    pub(super) values: Vec<Vec<u8>>,
     /// Each with the reply to which it belongs.
-    answers: Vec<(String, Vec<u8>)>,
+    pub(super) answers: Vec<(String, Vec<u8>)>,
 }
 
 /// Which version has written the values.
@@ -71,20 +71,18 @@ impl Description {
                 answers: analysis.answers(&self.engine),
             }
         };
-        Outline { types: self.types.iter().map(samples).collect(), facts: self.facts.clone() }
+        let types = self.types.iter().map(samples).chain(self.older.iter().cloned()).collect();
+        Outline { types, facts: self.facts.clone() }
     }
 
     /// Returns the facts of another version, for the extensions of this one.
     pub(crate) fn facts_of(&self, other: &Outline) -> Self {
-        Self { engine: self.engine.clone(), types: BTreeMap::new(), facts: other.facts.clone() }
+        Self::with_facts(&self.engine, other.facts.clone())
     }
 
     /// Reads the values of another version as this one would.
     pub(crate) fn read(&self, other: &Outline, direction: Direction) -> Vec<Finding> {
-        let has = |subject: &String| self.types.keys().any(|(own, _)| own == subject);
-        // The nodes of another program in the same cluster are not being replaced.
-        let is_related =
-            other.types.iter().any(|it| has(&it.subject) && !it.subject.starts_with(TOPIC));
+        let (has, is_related) = (|subject: &String| self.has(subject), self.is_related(other));
         let mut findings = BTreeSet::new();
         let has_names = |kind: &str| {
             let named = new_of(kind);
@@ -107,6 +105,15 @@ impl Description {
             findings.extend(self.topics_missing_from(other));
         }
         findings.into_iter().collect()
+    }
+
+    /// The nodes of another program in the same cluster are not being replaced.
+    pub(super) fn is_related(&self, other: &Outline) -> bool {
+        other.types.iter().any(|it| self.has(&it.subject) && !it.subject.starts_with(TOPIC))
+    }
+
+    fn has(&self, subject: &str) -> bool {
+        self.types.keys().any(|(own, _)| own == subject)
     }
 
     /// A topic has a type only where it is opened, and a rehearsal starts no actor that might do so.
@@ -188,7 +195,7 @@ fn is_unknown_method(refusal: &str) -> bool {
 }
 
 impl Samples {
-    fn title(&self) -> String {
+    pub(super) fn title(&self) -> String {
         let part = match self.part {
             Part::Messages => "messages",
             Part::Arguments => "arguments",

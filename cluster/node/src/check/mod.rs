@@ -5,16 +5,19 @@
 //! [Extensions](crate::Extension::describe) add their types, and findings of their own.
 
 mod comparison;
+mod keys;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 use mobula_actors::spawner::{Analyses, Hosted};
 use mobula_actors::wire::{Analysis, Wire};
 use mobula_actors::{Engine, Kind, Protocol};
 use serde::{Deserialize, Serialize};
 
+use self::comparison::Samples;
 #[doc(hidden)]
 pub use self::comparison::{Direction, Outline, Rehearsal};
 use crate::topics::types::Analyse;
@@ -48,6 +51,10 @@ pub struct Description {
     /// By their subjects and parts.
     types: BTreeMap<(String, Part), Described>,
     facts: BTreeMap<String, String>,
+    /// Stand-ins for what earlier versions have stored.
+    older: Vec<Samples>,
+    /// The end of the search for those, if they are wanted.
+    pub(crate) searches_until: Option<Instant>,
 }
 
 /// One thing that a deploy would do.
@@ -110,6 +117,7 @@ impl Description {
     /// Adds the messages and the state of actors that an extension runs and keeps, as keyed actors are.
     pub fn actors<A: Kind>(&mut self, subject: &str) {
         self.messages::<A::Msg>(subject);
+        self.state_arguments(subject, A::Msg::TUPLE_ARGUMENTS);
         if let Some(state) = Analysis::of_state::<A>(&self.engine) {
             self.add(subject, Part::Stored, state);
         }
@@ -128,8 +136,7 @@ impl Description {
     }
 
     pub(crate) fn of_kinds<'a>(engine: &Engine, kinds: impl Iterator<Item = &'a Hosted>) -> Self {
-        let mut all =
-            Self { engine: engine.clone(), types: BTreeMap::new(), facts: BTreeMap::new() };
+        let mut all = Self::with_facts(engine, BTreeMap::new());
         // Mobula's own kinds follow its own rules for upgrades.
         for hosted in kinds.filter(|hosted| !hosted.kind.starts_with("mobula.")) {
             let Analyses { messages, has_methods, arguments, named_arguments, state } =
@@ -147,6 +154,16 @@ impl Description {
     /// Adds the messages of a topic.
     pub(crate) fn topic(&mut self, name: &str, analyse: Analyse) {
         self.add(&format!("{TOPIC}{name}"), Part::Messages, analyse(&self.engine));
+    }
+
+    fn with_facts(engine: &Engine, facts: BTreeMap<String, String>) -> Self {
+        Self {
+            engine: engine.clone(),
+            types: BTreeMap::new(),
+            facts,
+            older: Vec::new(),
+            searches_until: None,
+        }
     }
 
     fn add(&mut self, subject: &str, part: Part, analysis: Arc<Analysis>) {
