@@ -21,4 +21,4 @@ class States(unittest.TestCase):
             quota = Quota()
             state.restore(quota, saved)
             self.assertEqual(vars(quota), {"limit": 5, "used": 2})
-            self.assertEqual(state.checksums_in(saved), checksums)
+            self.assertEqual(state.notes_in(saved), checksums)
