@@ -21,10 +21,11 @@ impl<A: Kind> Shards<A> {
             let states = sleeping.filter_map(|key| replica.checkpoint(key));
             Vec::from_iter(states.map(|state| stored::names(&state).unwrap_or_default().to_vec()))
         });
-        let mut reminders = owned().flat_map(|replica| {
+        let reminders = owned().flat_map(|replica| {
             let reminders = replica.entries.values().flat_map(|entry| &entry.reminders);
-            Vec::from_iter(reminders.map(|it| named::in_own_order::<A::Msg>(&it.message)))
+            Vec::from_iter(reminders.map(|it| it.message.clone()))
         });
+        let mut reminders = reminders.map(|message| named::in_own_order::<A::Msg>(&message));
         program.stored_values(subject, [&mut checkpoints, &mut reminders]);
     }
 }

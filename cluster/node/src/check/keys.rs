@@ -64,7 +64,7 @@ impl Description {
                 return Some(Finding::new(
                     Effect::Unchecked,
                     &theirs.subject,
-                    "some of them cannot be compared",
+                    "some cannot be compared: keep the aliases and defaults that they need, or call those keys first",
                 ));
             }
             let why = own.analysis.why_refused(&self.engine, value)?;
