@@ -184,6 +184,8 @@ fn a_key_that_a_reminder_keeps_awake_can_be_seen_and_deleted() {
     simulate(2, async |_, node| {
         let lot = node.keyed::<Lot>("anna");
         lot.bid().await.unwrap();
+        let refused = delete::<Lot>(&node, "anna").await;
+        assert!(matches!(refused, Err(CallError::Rejected(Why::Denied(_)))), "{refused:?}");
         lot.report_regularly().await.unwrap().unwrap();
         sleep(3 * SECOND).await;
         let [report] = &reminders::<Lot>(&node, "anna").await.unwrap()[..] else { panic!() };

@@ -21,11 +21,12 @@ use crate::subscriptions::Subscribers;
 /// Deletes the checkpoint of a key, and returns whether it had one. Its subscriptions and reminders end, and the next
 /// message starts a new actor.
 ///
-/// An actor that runs ends after its current message, as if it had called `ctx.stop()`.
+/// An actor that runs deletes its own state with `ctx.stop()`. But reminders can keep it awake for ever, so one that
+/// has any is ended after its current message.
 ///
 /// # Errors
-/// Returns [`CallError::Rejected`] if this node lacks the right `checkpoint`, or if the key is starting or has no host
-/// for 5 s. After [`CallError::Unknown`], as when the actor is stuck in a message, the key may still be deleted.
+/// Returns [`CallError::Rejected`] if the actor runs and has no reminder, if this node lacks the right `checkpoint`, or
+/// if no host serves the key within 5 s. After [`CallError::Unknown`], as when the actor is stuck in a message, the key may still be deleted.
 ///
 /// # Examples
 /// ```no_run
@@ -46,7 +47,7 @@ pub async fn delete<A: Kind<Args = String>>(node: &Node, key: &str) -> Result<bo
             {
                 Deletion::Done { had_state } => return Ok(had_state),
                 Deletion::Active => {
-                    Why::Denied("the actor of the key is running, and cannot be ended now".into())
+                    Why::Denied("the actor of the key is running: let it call `ctx.stop()`".into())
                 }
                 Deletion::Moving => Why::Moving,
             },
@@ -79,10 +80,11 @@ impl<A: Kind> Shards<A> {
         }
     }
 
-    /// Deletes a key between two messages of its actor, which then ends.
+    /// Deletes a key that has a reminder between two messages of its actor, which then ends.
     fn delete_running(&self, key: &str, reply: Reply<Deletion>) {
         let (sender, deletion) = oneshot::channel();
-        if let (Some(keeper), Some(actor)) = (self.keeper_of(key), self.actor_of(key)) {
+        let keeper = self.keeper_of(key).filter(|keeper| keeper.next_reminder().is_some());
+        if let (Some(keeper), Some(actor)) = (keeper, self.actor_of(key)) {
             actor.clone().probe(Box::new(move |_| {
                 let had_state = keeper.replicas.get(keeper.shard).checkpoint(&keeper.key).is_some();
                 keeper.delete(Box::new(move || drop(sender.send(Deletion::Done { had_state }))));

@@ -63,6 +63,10 @@ impl Majority {
         !side.is_new && !side.is_minority && lacks_none
     }
 
+    fn has_proven(&self, view: &View) -> bool {
+        self.0.lock().hosts == view.hosts
+    }
+
     fn is_new(&self) -> bool {
         self.0.lock().is_new
     }
@@ -80,7 +84,11 @@ impl<A: Kind> Shards<A> {
             if !has_majority && !is_connecting && self.directory.node().is_some() {
                 self.stop_serving();
             }
-            sleep(VIEW_INTERVAL).await;
+            if has_majority {
+                self.directory.until(|view| !self.majority.has_proven(view)).await;
+            } else {
+                sleep(VIEW_INTERVAL).await;
+            }
         }
     }
 

@@ -50,7 +50,7 @@ pub(crate) enum Request {
     Confirm { key: String, entry: Entry, term: u64, reply: Reply<Option<bool>> },
     /// Take messages that follow their key. The answer says whether the receiver has.
     Pass { parcel: Parcel, mail: Mail, reply: Reply<bool> },
-    /// Delete the checkpoint of a key, and end its actor.
+    /// Delete the checkpoint of a key that sleeps or has a reminder.
     Delete { key: String, reply: Reply<Deletion> },
     /// Keep these entries for the next owner, whoever that is. Nodes of 0.5.0 lack this request.
     Keep { shard: Shard, entries: Vec<(String, Entry)>, reply: Reply<()> },
