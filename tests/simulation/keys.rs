@@ -54,6 +54,7 @@ impl Lot {
         if self.key.starts_with("archived") {
             sleep(60 * SECOND).await;
         }
+        assert_ne!(self.key, "clumsy");
     }
 
     #[stored]
@@ -167,6 +168,18 @@ fn a_failing_reminder_pauses_ever_longer_and_neither_delays_another_nor_undoes_a
     });
 }
 
+/// KG-1.
+#[test]
+fn a_key_that_crashes_while_it_goes_to_sleep_stays_asleep() {
+    Simulation::new().seeds(0..1).repeat_first(0).tolerate_panics().run(async |cluster| {
+        let node = cluster.add(&program()).await;
+        node.keyed::<Lot>("clumsy").bid().await.unwrap();
+        eventually(async || running(&node) == 0).await;
+        sleep(10 * SECOND).await;
+        assert_eq!(STARTS.get(), 1);
+    });
+}
+
 /// KM-2.
 #[test]
 fn a_reminder_that_takes_longer_than_its_period_leaves_time_for_calls() {
@@ -246,7 +259,7 @@ fn a_start_that_fails_for_a_moment_is_retried() {
 
 /// KG-1.
 #[test]
-fn a_key_that_was_awake_and_cannot_start_tries_ever_more_rarely_however_often_it_was_called() {
+fn a_key_that_cannot_start_tries_ever_more_rarely_but_calls_do_not_lengthen_its_pause() {
     simulate(1, async |cluster, first| {
         first.keyed::<Lot>("anna").bid().await.unwrap();
         FAILING_STARTS.set(u32::MAX);
@@ -256,8 +269,9 @@ fn a_key_that_was_awake_and_cannot_start_tries_ever_more_rarely_however_often_it
             sleep(SECOND / 4).await;
         }
         STARTS.set(0);
+        // The calls have taken 5 s, so the starts come after 7, 15, 31, 63 and 123 s.
         sleep(150 * SECOND).await;
-        assert_eq!(STARTS.get(), 2);
+        assert_eq!(STARTS.get(), 5);
         FAILING_STARTS.set(0);
         eventually(async || running(&second) == 1).await;
     });

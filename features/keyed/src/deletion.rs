@@ -22,10 +22,10 @@ use crate::subscriptions::Subscribers;
 /// message starts a new actor.
 ///
 /// An actor that runs deletes its own state with `ctx.stop()`. But reminders can keep it awake for ever, so one that
-/// has any is ended after its current message.
+/// has any is ended once no message waits for it.
 ///
 /// # Errors
-/// Returns [`CallError::Rejected`] if the actor runs and has no reminder, if this node lacks the right `checkpoint`, or
+/// Returns [`CallError::Rejected`] if the actor runs and has no reminder or stays busy, if this node lacks the right `checkpoint`, or
 /// if no host serves the key within 5 s. After [`CallError::Unknown`], as when the actor is stuck in a message, the key may still be deleted.
 ///
 /// # Examples
@@ -86,12 +86,16 @@ impl<A: Kind> Shards<A> {
         let keeper = self.keeper_of(key).filter(|keeper| keeper.next_reminder().is_some());
         if let (Some(keeper), Some(actor)) = (keeper, self.actor_of(key)) {
             actor.clone().probe(Box::new(move |_| {
+                // The probe overtakes waiting messages, which would bring the key back.
+                if actor.backlog() > 0 {
+                    return;
+                }
                 let had_state = keeper.replicas.get(keeper.shard).checkpoint(&keeper.key).is_some();
                 keeper.delete(Box::new(move || drop(sender.send(Deletion::Done { had_state }))));
                 actor.stop(Exit::Normal);
             }));
         }
-        // If the run ends first, the caller asks again.
+        // If the run is busy or ends first, the caller asks again.
         Handle::current()
             .spawn_boxed(async move { reply.send(deletion.await.unwrap_or(Deletion::Active)) });
     }

@@ -12,9 +12,10 @@ use mobula_node::topics::internals::SubscribedKey;
 use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::limits::{BACKOFF, STATE_BYTES_MAX};
-use crate::protocol::{Entry, Millis, Reminder, Version, millis, now};
+use crate::protocol::{Entry, Reminder, Version, millis, now};
 use crate::replica::{Acknowledge, Replica};
 use crate::sharding::Shard;
 use crate::shards::Replicas;
@@ -39,12 +40,14 @@ pub(crate) struct KeyCheckpoints {
 /// What the present run has done besides changing its state.
 #[derive(Default)]
 pub(crate) struct Schedule {
-    pub(crate) has_crashed: bool,
+    has_crashed: bool,
+    /// The actor has been asked to go to sleep.
+    pub(crate) is_idle: bool,
     /// Nothing that the run does can bring the key back (KU-5).
     is_deleted: bool,
     pub(crate) reminders: Vec<Reminder>,
     /// The reminder that is being handled, as it was before, and since when. It is boxed, since most keys have none.
-    pub(crate) delivered: Option<Box<(Reminder, Millis)>>,
+    pub(crate) delivered: Option<Box<(Reminder, Instant)>>,
     /// It differs from that of the latest checkpoint.
     pub(crate) has_changed: bool,
 }
@@ -61,6 +64,13 @@ struct Writes {
 
 /// Lists an actor as running in its shard, and ends it when dropped.
 pub(crate) struct Running(pub(crate) Arc<KeyCheckpoints>);
+
+impl Schedule {
+    /// Whether the run has crashed while it had a reason to be awake. A crash in `#[on_stop]` must not end its sleep.
+    pub(crate) fn was_cut_short(&self) -> bool {
+        self.has_crashed && !self.is_idle
+    }
+}
 
 impl KeyCheckpoints {
     /// Returns the checkpoint for a new run, and goes back to the reminders that were stored with it.
@@ -89,9 +99,12 @@ impl KeyCheckpoints {
         }
     }
 
-    /// Delays the next start without a message, so that a key which always fails does not spin.
+    /// Delays the next start without a message, so that a key which always fails does not spin. Starts that
+    /// callers cause meanwhile do not lengthen the pause.
     pub(crate) fn pause_starts(&self) {
-        if let Some(entry) = self.replicas.get(self.shard).entries.get_mut(&self.key) {
+        if let Some(entry) = self.replicas.get(self.shard).entries.get_mut(&self.key)
+            && entry.not_before <= now()
+        {
             entry.not_before = now() + millis(BACKOFF.pause(entry.failed_starts));
             entry.failed_starts = entry.failed_starts.saturating_add(1);
         }

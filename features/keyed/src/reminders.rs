@@ -3,7 +3,8 @@
 //! Invariants:
 //! - **KM-1** A reminder is set, cancelled and used up together with the checkpoint of the message that has done so.
 //!   Its effect on the state therefore counts once, whatever crashes or moves.
-//! - **KM-2** A reminder that fails pauses alone. One that repeats leaves half of the time to waiting messages.
+//! - **KM-2** A reminder that fails pauses alone. One that outlasts its period leaves half of the time to waiting
+//!   messages.
 
 use std::error::Error;
 use std::fmt;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use mobula_actors::wire::{named, stored};
 use mobula_actors::{ActorRef, Context, Engine, Kind, Protocol, RunState};
+use tokio::time::Instant;
 
 use crate::keeper::KeyCheckpoints;
 use crate::limits::{BACKOFF, REMINDER_BYTES_MAX, RETRY_PAUSE};
@@ -188,15 +190,17 @@ impl KeyCheckpoints {
         schedule.reminders.push(Reminder { not_before: now() + millis(RETRY_PAUSE), ..reminder });
     }
 
-    /// Records that the handler of a reminder has ended. If messages wait, they get as much time as it took (KM-2).
+    /// Records that the handler of a reminder has ended. If it is due again while messages wait, they get as much
+    /// time as it took (KM-2).
     pub(crate) fn finish_reminder(&self) {
         let Some(delivered) = self.schedule.lock().delivered.take() else { return };
         let ((handled, since), now) = (*delivered, now());
         let has_backlog = self.control.lock().as_ref().is_some_and(|it| it.backlog() > 0);
-        let is_repeat = |it: &&mut Reminder| it.name == handled.name && it.period.is_some();
+        let is_repeat =
+            |it: &&mut Reminder| it.name == handled.name && it.period.is_some() && it.due <= now;
         if has_backlog && let Some(next) = self.schedule.lock().reminders.iter_mut().find(is_repeat)
         {
-            next.not_before = now + now.saturating_sub(since);
+            next.not_before = now + millis(since.elapsed());
         }
     }
 
@@ -258,7 +262,7 @@ impl KeyCheckpoints {
             }
             None => drop(schedule.reminders.remove(at)),
         }
-        schedule.delivered = Some(Box::new((reminder.clone(), now())));
+        schedule.delivered = Some(Box::new((reminder.clone(), Instant::now())));
         schedule.has_changed = true;
         true
     }

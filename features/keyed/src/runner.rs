@@ -237,7 +237,9 @@ impl<A: Kind> KeyRun<'_, A> {
             let is_quiet = current.is_some() && current == previous;
             quiet_probes = if is_quiet { IDLE_PROBES.min(quiet_probes + 1) } else { 0 };
             previous = current;
-            if quiet_probes == IDLE_PROBES && self.groups().is_empty() {
+            let is_idle = quiet_probes == IDLE_PROBES && self.groups().is_empty();
+            self.keeper.schedule.lock().is_idle = is_idle;
+            if is_idle {
                 quiet_probes = 0;
                 self.control.depart(Departure::MoveAtLeisure);
             }
@@ -352,7 +354,7 @@ impl<A: Kind> KeyRun<'_, A> {
                 return true;
             }
             // An actor that was idle, or has asked to end, is not started again (KG-1).
-            if !self.inbox.is_evicted() && !self.keeper.schedule.lock().has_crashed {
+            if !self.inbox.is_evicted() && !self.keeper.schedule.lock().was_cut_short() {
                 self.keeper.set_awake(false);
             }
             // Nobody will confirm the checkpoint of an orphan, so it does not wait. That of a minority is in its
