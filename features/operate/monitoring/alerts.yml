@@ -98,6 +98,12 @@ groups:
           severity: critical
         annotations:
           summary: "A node has died without stopping in the last 10 minutes; `mobula logs` has its last lines"
+      - alert: MobulaTreeLostState
+        expr: sum by (job) (increase(mobula_tree_losses_total[10m])) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A tree may have lost stored state in the last 10 minutes; the dashboard and the log name it"
       - alert: MobulaJournalDown
         expr: mobula_durable_journal_up == 0
         for: 1m
@@ -105,7 +111,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} cannot use the journal, so its workflows, entities and streams wait"
-      # These three counters appear with their first event, which `increase` alone would miss. Looking back for an hour
+      # These two counters appear with their first event, which `increase` alone would miss. Looking back for an hour
       # keeps a missed scrape from making an old event look new.
       - alert: MobulaSupervisorGaveUp
         expr: >-
@@ -118,16 +124,6 @@ groups:
           severity: critical
         annotations:
           summary: "A supervisor has given up in the last 10 minutes; `mobula top` lists the failures"
-      - alert: MobulaTreeLostState
-        expr: >-
-          sum by (job) (
-            increase(mobula_tree_losses_total[10m]) > 0
-            or mobula_tree_losses_total unless last_over_time(mobula_tree_losses_total[1h] offset 10m)
-          )
-        labels:
-          severity: critical
-        annotations:
-          summary: "A tree may have lost stored state in the last 10 minutes; the dashboard and the log name it"
       - alert: MobulaDeadLetters
         expr: >-
           sum by (job, reason) (

@@ -66,7 +66,7 @@ tests:
   - interval: 1m
     input_series:
       - series: 'mobula_tree_losses_total{job="shop"}'
-        values: _x15 1x25
+        values: 0x14 1x25
     alert_rule_test:
       - {alertname: MobulaTreeLostState, eval_time: 14m}
       - alertname: MobulaTreeLostState

@@ -131,7 +131,7 @@ mod tests {
         let built_in: Vec<_> = names.filter(|name| need_of(name).is_none()).collect();
         assert_eq!(
             built_in.join(" "),
-            "keygen admit grant invite revoke show status tree inspect retry retained objects pending"
+            "keygen admit grant invite revoke show status retire tree inspect retry retained objects pending"
         );
         assert!(need_of("top").unwrap().contains("the feature `operate`"));
         assert!(ADDITIONS.iter().all(|(feature, _)| FEATURES.iter().any(|it| it.0 == *feature)));

@@ -75,7 +75,7 @@ async fn they_are_read_by_their_position_from_and_by_the_previous_release() {
             .unwrap();
     assert_eq!(named::in_own_order::<reordered::PlanMsg>(&plain), plain);
 
-    let ordered = named::with_order::<old::PlanMsg>(plain.clone());
+    let ordered = named::with_order::<old::PlanMsg>(plain);
     // The tag of a variant and the hash of the names are stored, so no release may change them.
     assert_eq!(ordered[..6], [41, 201, 164, 163, 176, 13]);
     assert!(matches!(stored::read_value(&engine, &ordered), Ok(old::PlanMsg::Charge(4_900, 2, _))));

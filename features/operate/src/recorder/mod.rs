@@ -176,6 +176,8 @@ impl Extension for Recorder {
         let majority = node.majority();
         set("mobula_members_spare", majority.spare().map_or(-1.0, |spare| spare as f64));
         set("mobula_members_dead", majority.dead.len() as f64);
+        // The alert needs a value from before the first loss.
+        Counter::of("mobula_tree_losses_total", &[]).increment(0);
         let mut died = std::mem::take(&mut *self.died.lock());
         // A script that is killed is no loss to the cluster.
         died.retain(|node| !members.iter().any(|it| it.node == *node && it.is_visitor()));
