@@ -121,6 +121,29 @@ fn retiring_can_be_turned_off() {
     });
 }
 
+/// RD-4.
+#[test]
+fn scripts_do_not_help_the_smaller_side_whether_it_is_retired_or_not() {
+    Simulation::new().seeds(0..4).repeat_first(0).run(async |cluster| {
+        let hosts = add_nodes(cluster, 5, &plain()).await;
+        let scripts =
+            add_nodes(cluster, 3, &Program::new(|node| node.visitor())).await.split_off(5);
+        let smaller = [&hosts[..2], &scripts[..2]].concat();
+        let outage = cluster.silence(&smaller);
+        eventually(async || hosts[2].majority().dead.len() == 2).await;
+        sleep(if cluster.seed() % 2 == 0 {
+            RETIRE_AFTER_DEFAULT / 4
+        } else {
+            2 * RETIRE_AFTER_DEFAULT
+        })
+        .await;
+        drop(outage);
+        eventually(async || smaller.iter().all(Node::is_fenced)).await;
+        sleep(RETIRE_AFTER_DEFAULT).await;
+        assert!(!hosts[2..].iter().chain(&scripts[2..]).any(Node::is_fenced));
+    });
+}
+
 /// RD-2.
 #[test]
 fn a_visitor_counts_neither_for_itself_nor_for_a_node_that_joins_after_its_death() {

@@ -114,8 +114,7 @@ impl<P: Peer> Swim<P> {
         let Some(old) = self.table.get(key).filter(|old| old.boot() < boot) else { return };
         let (old_boot, lived) = (old.boot(), !old.state.is_gone());
         self.drop_questions(key);
-        self.side.verdicts.remove(&key);
-        self.side.retired.remove(&key);
+        self.side.forget(key);
         if lived {
             out.push(Output::Event(Event::Dead { key, boot: old_boot }));
         }

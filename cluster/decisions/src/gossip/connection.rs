@@ -152,7 +152,8 @@ impl<P: Peer> Swim<P> {
 
     /// Notifies a connected peer that it is considered dead, unless that was done recently.
     pub(super) fn fence(&mut self, now: Time, peer: P, out: &mut Vec<Output<P>>) {
-        let alive = self.side_against(now, peer);
+        // Only residents speak for a side, and the peer may not know that this node is none.
+        let alive = if self.is_visitor(self.me) { 0 } else { self.side_against(now, peer) };
         let known = self.table.get(peer).map_or(0, |member| member.boot());
         let Some(connection) = self.connections.get_mut(&peer) else { return };
         if connection.fenced.is_none_or(|at| now.since(at) >= NOTICE_PERIOD) {

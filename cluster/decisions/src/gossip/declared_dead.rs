@@ -185,7 +185,7 @@ impl<P: Peer> Swim<P> {
         // A node that is alone waits for no second report: a newcomer may be the only one to which it looks smaller.
         // Neither does a minority that was retired, since the majority may have shrunk to one node.
         let is_retired = larger.clone().any(|(_, it)| it.has_retired) && self.lacks_majority();
-        let needed = if self.count_side(now) == 1 || is_retired { 1 } else { 2 };
+        let needed = if self.count_side(now) <= 1 || is_retired { 1 } else { 2 };
         reports.count() >= majority || larger.count() >= needed
     }
 

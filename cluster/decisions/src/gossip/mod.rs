@@ -167,6 +167,11 @@ impl<P: Peer> Gossip<P> {
         }
     }
 
+    /// Notes that a member, or this node, only visits the cluster, and so adds nothing to its side of a partition.
+    pub fn note_visitor(&mut self, key: P) {
+        self.swim.side.visitors.insert(key);
+    }
+
     /// The state of another member.
     #[must_use]
     pub fn member(&self, key: P) -> Option<MemberView<'_, P>> {

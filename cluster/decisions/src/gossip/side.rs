@@ -29,6 +29,8 @@ pub(super) struct SideCount<P> {
     pub(super) verdicts: SharedMap<P, u32>,
     /// The dead members whose death a majority has confirmed.
     pub(super) retired: BTreeSet<P>,
+    /// The members that give no side any weight, possibly with this node.
+    pub(super) visitors: BTreeSet<P>,
 }
 
 impl<P> SideCount<P> {
@@ -39,7 +41,18 @@ impl<P> SideCount<P> {
             kept_until: Time(0),
             verdicts: SharedMap::new(),
             retired: BTreeSet::new(),
+            visitors: BTreeSet::new(),
         }
+    }
+
+    /// Forgets a member that has restarted, or has been dropped from the table.
+    pub(super) fn forget(&mut self, key: P)
+    where
+        P: Peer,
+    {
+        self.verdicts.remove(&key);
+        self.retired.remove(&key);
+        self.visitors.remove(&key);
     }
 }
 
@@ -64,14 +77,23 @@ impl<P: Peer> Swim<P> {
     /// Whether at least half of the members that are not retired are dead.
     pub(super) fn lacks_majority(&self) -> bool {
         let dead = self.table.iter().filter(|(_, member)| member.state == State::Dead).count();
-        dead.saturating_sub(self.side.retired.len()) >= self.living_count()
+        dead.saturating_sub(self.side.retired.len()) >= self.resident_count()
+    }
+
+    pub(super) fn is_visitor(&self, key: P) -> bool {
+        self.side.visitors.contains(&key)
+    }
+
+    fn resident_count(&self) -> usize {
+        let lives = |key: &&P| self.table.get(**key).is_some_and(|it| !it.state.is_gone());
+        self.living_count() - self.side.visitors.iter().filter(lives).count()
     }
 
     pub(super) fn watch_side(&mut self, now: Time, out: &mut Vec<Output<P>>) {
         if !self.is_large() && self.suspicions.values().any(|each| each.is_old(now)) {
             self.ping_side(now, out);
             let count = self.count_side(now);
-            let limit = if 2 * (count as usize) < self.living_count() { count } else { u32::MAX };
+            let limit = if 2 * (count as usize) < self.resident_count() { count } else { u32::MAX };
             self.side.smallest = Some(self.side.smallest.map_or(limit, |it| it.min(limit)));
             self.side.kept_until = now.after(IN_DOUBT_FOR);
         } else if now >= self.side.kept_until {
@@ -100,13 +122,15 @@ impl<P: Peer> Swim<P> {
         }
     }
 
-    /// This node and the living members that answer it and have not declared it dead.
+    /// This node and the living members that answer it and have not declared it dead, without visitors.
     pub(super) fn count_side(&self, now: Time) -> u32 {
         let is_on_side = |(key, connection): &(&P, &Connection)| {
             connection.answer_due.is_none_or(|due| now < due)
                 && self.table.get(**key).is_some_and(|member| member.lives(connection.boot))
                 && !self.is_accused_by(now, **key)
+                && !self.is_visitor(**key)
         };
-        1 + self.connections.iter().filter(is_on_side).count() as u32
+        u32::from(!self.is_visitor(self.me))
+            + self.connections.iter().filter(is_on_side).count() as u32
     }
 }

@@ -344,8 +344,7 @@ impl<P: Peer> Swim<P> {
         let oldest = end_life.map(|(key, member)| (member.boot(), key)).min();
         oldest.is_some_and(|(_, key)| {
             self.table.remove(key);
-            self.side.verdicts.remove(&key);
-            self.side.retired.remove(&key);
+            self.side.forget(key);
             true
         })
     }

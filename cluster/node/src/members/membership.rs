@@ -82,7 +82,10 @@ impl Membership {
         seeds.keyed.retain(|(key, _)| *key != me.key);
         // The seed for sampling needs no secrecy; it must only differ between nodes and incarnations.
         let seed = crate::members::peers::origin_of(me);
-        let gossip = Gossip::new(me.key, me.boot, seed, config);
+        let mut gossip = Gossip::new(me.key, me.boot, seed, config);
+        if has_visitor_label(labels) {
+            gossip.note_visitor(me.key);
+        }
         Self {
             me,
             born: Instant::now(),
@@ -437,6 +440,7 @@ impl Driven {
         let is_known =
             |visitor: &NodeId| gossip.member(visitor.key).is_some_and(|it| it.boot == visitor.boot);
         self.visitors.retain(|visitor| *visitor == me || is_known(visitor));
+        self.gossip.note_visitor(node.key);
         self.visitors.insert(node)
     }
 
