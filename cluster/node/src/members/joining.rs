@@ -145,8 +145,11 @@ impl Peers {
     }
 
     async fn meets_joined_resident(&self) -> bool {
-        let ask = |node| self.join_state_of(node);
-        let states = FuturesUnordered::from_iter(self.other_residents().into_iter().map(ask));
+        // A member whose record has not arrived may be a visitor that has joined this node alone.
+        let mut residents = self.membership.living();
+        residents.retain(|node| *node != self.id && self.membership.is_known_resident(*node));
+        let states =
+            FuturesUnordered::from_iter(residents.iter().map(|it| self.join_state_of(*it)));
         states.any(|state| ready(state == JoinState::Joined)).await
     }
 

@@ -194,6 +194,12 @@ impl Membership {
         self.driven().visitors.contains(&node)
     }
 
+    /// Whether the record of a member has arrived, and shows that it is no visitor.
+    pub(super) fn is_known_resident(&self, node: NodeId) -> bool {
+        let driven = self.driven();
+        driven.names.contains_key(&node) && !driven.visitors.contains(&node)
+    }
+
     /// Returns the name of a node, even if that is gone, or else the first digits of its key.
     pub(crate) fn name_of(&self, node: NodeId) -> String {
         let labels =
