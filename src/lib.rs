@@ -70,7 +70,7 @@
 //! | `ractor` | no | runs actors written for the crate ractor |
 //! | `test-util` | no | deadlines follow tokio's clock, which tests can pause |
 //! | `simulation` | no | tests of real nodes in virtual time, with faults from a seed |
-//! | `keyed` | no | an actor for each key, replicated in memory |
+//! | `keyed` | no | an actor for each key, replicated in memory or, with `durable`, kept in a journal |
 //! | `durable` | no | entities and workflows with a journal in SQLite |
 //! | `postgres` | no | journals in PostgreSQL |
 //! | `crash-test` | no | `durable::CrashTest`, for tests of workflows |
@@ -337,7 +337,7 @@ pub mod prelude {
     #[cfg(feature = "durable")]
     pub use crate::durable::{DurableBuilder as _, DurableNode as _, DurableTrees as _};
     #[cfg(feature = "keyed")]
-    pub use crate::keyed::{KeyedBuilder as _, KeyedContext as _, KeyedNode as _};
+    pub use crate::keyed::{CallOnce as _, KeyedBuilder as _, KeyedContext as _, KeyedNode as _};
     #[cfg(feature = "net")]
     pub use crate::net::{Allowlist, Identity, Membership};
     pub use crate::node::Node;

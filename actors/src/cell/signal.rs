@@ -23,6 +23,8 @@ pub(crate) enum Signal {
     Notice(Box<dyn FnOnce(&mut dyn Any) + Send>),
     /// The same, with a checkpoint after the message.
     Reminder(Box<dyn FnOnce(&mut dyn Any) + Send>),
+    /// Asks for a checkpoint.
+    Checkpoint,
     /// Asks for the state of the actor, when it is between two messages.
     ShowState(Box<dyn FnOnce(Result<Bytes, CheckpointError>) + Send>),
     /// The supervisor has stored the checkpoint with this sequence number.

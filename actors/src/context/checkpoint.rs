@@ -117,6 +117,10 @@ impl<A: Actor> Context<A> {
     /// ```
     pub fn reply_when_stored<T: Send + 'static>(&mut self, reply: Reply<T>, value: T) {
         let sequence = self.checkpoint_now();
+        // The answer of `call_once` is part of that checkpoint, and its keeper holds it back.
+        if self.checkpoint.follows_reminder && reply.is_detached() {
+            return reply.send(value);
+        }
         self.receipts().defer(sequence, Box::new(move || reply.send(value)));
         if !self.checkpoint.kept {
             self.checkpoint_failed(CheckpointError::Unsupervised);
@@ -146,7 +150,7 @@ impl<A: Actor> Context<A> {
 pub(crate) struct Checkpointing {
     messages: u32,
     pub(crate) wanted: bool,
-    /// The current message is a reminder, which the next checkpoint uses up.
+    /// The current message is a reminder or comes from `call_once`, and the next checkpoint records that.
     pub(crate) follows_reminder: bool,
     /// The current message does not count towards the next checkpoint.
     pub(crate) skipped: bool,

@@ -43,6 +43,17 @@ impl<'a, M: Send + 'static, T: Send + 'static> MethodCall<'a, M, T> {
         Self { target, message, set_reply }
     }
 
+    /// Returns the target, and the function that makes the message.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn into_parts(self) -> (&'a ActorRef<M>, impl FnOnce(Reply<T>) -> M) {
+        let Self { target, mut message, set_reply } = self;
+        (target, move |reply| {
+            set_reply(&mut message, reply);
+            message
+        })
+    }
+
     /// Returns the call with another timeout than 5 s.
     #[inline(always)]
     pub fn timeout(self, timeout: Duration) -> Call<M, T> {
@@ -94,11 +105,8 @@ impl<M: Send + 'static, T: Send + 'static> IntoFuture for MethodCall<'_, M, T> {
 
     #[inline(always)]
     fn into_future(self) -> Call<M, T> {
-        let Self { target, mut message, set_reply } = self;
-        target.call(move |reply| {
-            set_reply(&mut message, reply);
-            message
-        })
+        let (target, message) = self.into_parts();
+        target.call(message)
     }
 }
 

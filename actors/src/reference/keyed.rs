@@ -43,6 +43,14 @@ impl<M: Protocol> ActorRef<M> {
         }
         Self(Route::Routed(Arc::new(Box::new(KeyRouter { key, target, engine: engine.clone() }))))
     }
+
+    /// Returns the key of a reference to one, and the engine of its node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn key_of(actor: &Self) -> Option<(&KeyAddress, Engine)> {
+        let Route::Routed(router) = &actor.0 else { return None };
+        Some((router.key()?, router.nowhere().engine().clone()))
+    }
 }
 
 impl KeyResolver {

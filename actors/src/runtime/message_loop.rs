@@ -17,7 +17,8 @@ use crate::actor::Actor;
 use crate::carrier::BoxFuture;
 use crate::cell::{Cell, CellState, Control, Envelope, Held, Metadata, Signal};
 use crate::context::checkpoint::{
-    after_message, checkpoint_if_changed, checkpoint_if_due, present_state, take_last_checkpoint,
+    after_message, checkpoint_if_changed, checkpoint_if_due, present_state, take_checkpoint,
+    take_last_checkpoint,
 };
 use crate::context::{ColdState, Context};
 use crate::error::Why;
@@ -126,9 +127,11 @@ fn poll_idle<A: Actor>(
         }
         if let Some(signal) = cell.take_signal() {
             *turn += 1;
-            // A reminder that fails must not undo the messages before it.
-            if let (Signal::Reminder(_), Some(actor)) = (&signal, &*actor) {
-                checkpoint_if_changed(actor, ctx);
+            match (&signal, &*actor) {
+                // A reminder that fails must not undo the messages before it.
+                (Signal::Reminder(_), Some(actor)) => checkpoint_if_changed(actor, ctx),
+                (Signal::Checkpoint, Some(actor)) => take_checkpoint(actor, ctx),
+                _ => {}
             }
             match signal {
                 // A run that moves keeps its state for the next one, even if it is stopped meanwhile.

@@ -6,10 +6,12 @@
 
 use std::cell::RefCell;
 use std::fmt;
+use std::task::{Context, Poll};
 
 use scoped_tls::scoped_thread_local;
 
-use super::Wire;
+use super::{Wire, stored};
+use crate::engine::Engine;
 use crate::id::ActorId;
 use crate::interchange;
 use crate::messages::reply::{PendingAnswer, Reply};
@@ -42,7 +44,23 @@ pub fn receive<R>(decode: impl FnOnce() -> R) -> (R, Option<Answer>) {
 impl Answer {
     /// Returns the answer for [`interchange::read`], or `None` if there is none so far.
     pub fn take(&mut self) -> Option<Result<Vec<u8>, String>> {
-        self.0.take_encoded()
+        self.0.take_encoded(None)
+    }
+
+    /// Like [`take`](Self::take), for [`stored::read_value`], so that it can have references.
+    pub fn take_stored(&mut self, engine: &Engine) -> Option<Result<Vec<u8>, String>> {
+        self.0.take_encoded(Some(engine))
+    }
+
+    /// Waits until the reply has been sent or dropped.
+    pub fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.0.poll_ready(cx)
+    }
+
+    /// Whether the reply has been sent or dropped.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.0.is_ready()
     }
 }
 
@@ -53,13 +71,26 @@ impl fmt::Debug for Answer {
 }
 
 trait Pending: Send {
-    fn take_encoded(&mut self) -> Option<Result<Vec<u8>, String>>;
+    fn take_encoded(&mut self, engine: Option<&Engine>) -> Option<Result<Vec<u8>, String>>;
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()>;
+    fn is_ready(&self) -> bool;
 }
 
 impl<T: Wire> Pending for PendingAnswer<T> {
-    fn take_encoded(&mut self) -> Option<Result<Vec<u8>, String>> {
+    fn take_encoded(&mut self, engine: Option<&Engine>) -> Option<Result<Vec<u8>, String>> {
         let value = self.is_ready().then(|| self.take())??.ok()?;
-        Some(interchange::write(&value, Vec::new()))
+        Some(match engine {
+            Some(engine) => stored::write_value(engine, &value, Vec::new()),
+            None => interchange::write(&value, Vec::new()),
+        })
+    }
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        Self::poll_ready(self, cx)
+    }
+
+    fn is_ready(&self) -> bool {
+        Self::is_ready(self)
     }
 }
 
@@ -76,5 +107,12 @@ pub(crate) fn reply<T: Wire>() -> Option<Reply<T>> {
 }
 
 fn keep(answer: Answer) -> bool {
-    DECODING.is_set() && DECODING.with(|kept| kept.replace(Some(answer)).is_none())
+    // A decoder may have made a value on trial, whose reply has been dropped.
+    let is_free =
+        |kept: &RefCell<Option<Answer>>| kept.borrow().as_ref().is_none_or(Answer::is_ready);
+    let keeps = DECODING.is_set() && DECODING.with(is_free);
+    if keeps {
+        DECODING.with(|kept| kept.replace(Some(answer)));
+    }
+    keeps
 }

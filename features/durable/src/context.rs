@@ -6,7 +6,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use mobula_actors::Fault;
-use mobula_node::{Node, WeakNode};
+use mobula_node::{Node, WeakNode, extension};
 
 /// The values that were passed to [`Durable::state`](crate::Durable::state), oldest first.
 pub(crate) type States = Vec<Arc<dyn Any + Send + Sync>>;
@@ -35,7 +35,8 @@ impl Context {
     pub(crate) fn state<T: Send + Sync + 'static>(&self) -> Result<Arc<T>, Fault> {
         let mut latest_first = self.0.iter().flat_map(|parts| &parts.states).rev();
         let state = latest_first.find_map(|state| state.clone().downcast().ok());
-        state.ok_or_else(|| {
+        let provided = || extension::engine(&self.node().ok()?).provided();
+        state.or_else(provided).ok_or_else(|| {
             let name = type_name::<T>();
             Fault::new(format!("this node has no {name}: pass one to `Durable::state`"))
         })

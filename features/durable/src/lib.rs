@@ -25,10 +25,10 @@ mod error;
 mod exclusive;
 mod feed;
 mod host;
-mod idempotency;
 mod inbox;
 mod inspect;
 mod journal;
+mod keyed;
 pub mod limits;
 #[doc(hidden)]
 pub mod log;
@@ -61,14 +61,13 @@ mod workflow;
 pub use crash_test::{CrashRun, CrashTest, NoWorkflow};
 pub use entity::client::EntityRef;
 pub use entity::events::{EventId, Events};
-pub use entity::input::EntityError;
 pub use entity::{Entity, Tx};
 pub use error::JournalError;
 pub use feed::{Feed, FeedError};
-pub use idempotency::IdempotencyKey;
 pub use inbox::{SignalOutcome, Wait, WaitOn, WorkflowInfo, WorkflowList, WorkflowPage};
 pub use inspect::{Incident, Overview, ScheduleSummary, StepReport, Summary, WorkflowReport};
 pub use journal::{Journal, JournalOptions};
+pub use mobula_keyed::{CallOnceError as EntityError, IdempotencyKey};
 pub use projection::{Change, Projection};
 pub use queue::Queue;
 #[cfg(feature = "schedules")]

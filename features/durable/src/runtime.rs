@@ -222,7 +222,7 @@ impl Runtime {
         self.committer.execute(vec![incident]).await;
     }
 
-    async fn names(&self, query: crate::store::Statement) -> Vec<String> {
+    pub(crate) async fn names(&self, query: crate::store::Statement) -> Vec<String> {
         let rows = self.committer.read(query).await;
         rows.iter().filter_map(|row| row.text(0).ok().map(str::to_owned)).collect()
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use mobula_keyed::journal::Journals;
 use mobula_keyed::sharding::Directory;
 use tokio::time::{Instant, sleep};
 
@@ -70,7 +71,7 @@ pub(crate) async fn count_stuck(
 }
 
 /// Keeps an entity that an operator has erased from answering with its state in memory (DE-5).
-pub(crate) async fn watch_erasures(runtime: Arc<Runtime>) {
+pub(crate) async fn watch_erasures(runtime: Arc<Runtime>, keyed: Arc<Journals>) {
     let (mut changes, mut seen) = (Changes::new(runtime.clone(), &[]), None);
     loop {
         changes.next(None).await;
@@ -78,18 +79,24 @@ pub(crate) async fn watch_erasures(runtime: Arc<Runtime>) {
         let erasures = rows.first().and_then(|row| row.optional(0));
         if std::mem::replace(&mut seen, erasures) != erasures {
             runtime.doubts.fetch_add(1, Ordering::Relaxed);
+            crate::keyed::doubt_erased(&keyed).await;
         }
     }
 }
 
 /// Reloads all actors when the database has lost commits, so that none answers from lost state.
-pub(crate) async fn watch_losses(runtime: Arc<Runtime>, hosts: Vec<Arc<dyn Host>>) {
+pub(crate) async fn watch_losses(
+    runtime: Arc<Runtime>,
+    hosts: Vec<Arc<dyn Host>>,
+    keyed: Arc<Journals>,
+) {
     let mut reported = runtime.journal.store.losses();
     loop {
         sleep(CHECK_INTERVAL).await;
         let losses = runtime.journal.store.losses();
         if std::mem::replace(&mut reported, losses) != losses {
             hosts.iter().for_each(|host| host.reload());
+            keyed.hosts().values().for_each(|host| host.doubt(&|_| false));
             let distrust =
                 queries::after_loss().into_iter().chain(runtime.journal.store.announcement());
             runtime.committer.execute(distrust.collect()).await;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
+use mobula_keyed::journal::Journals;
 use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::{Directory, shard_of};
 use mobula_node::{Node, WeakNode};
@@ -13,7 +14,7 @@ use tokio::time::sleep;
 
 use crate::changes::Changes;
 use crate::codec::Name;
-use crate::host::{Host, HostsByKind};
+use crate::host::HostsByKind;
 use crate::runtime::{Runtime, label};
 use crate::time::Millis;
 
@@ -23,9 +24,26 @@ const WAVE: usize = 128;
 const NAMES_MAX: usize = 1_024;
 
 /// Scans for work whenever there may be some. Kinds without work cost no query.
-pub(crate) async fn scan(runtime: Arc<Runtime>, hosts: Arc<HostsByKind>, mut changes: Changes) {
+pub(crate) async fn scan(
+    runtime: Arc<Runtime>,
+    hosts: Arc<HostsByKind>,
+    keyed: Arc<Journals>,
+    mut changes: Changes,
+) {
+    if hosts.is_empty() && keyed.hosts().is_empty() {
+        return;
+    }
     // This node may have the code that stuck actors and messages were waiting for.
     runtime.offer_set_aside(hosts.keys()).await;
+    let hosts = hosts.iter().map(|(kind, host)| {
+        let host = host.clone();
+        (kind.clone(), Arc::new(move |name: &str| host.wake(name)) as Wake)
+    });
+    let keyed = keyed
+        .hosts()
+        .into_iter()
+        .map(|(kind, host)| (kind, Arc::new(move |key: &str| host.wake(key)) as Wake));
+    let hosts = hosts.chain(keyed).collect();
     let mut scan = Scan { runtime, hosts, tasks: JoinSet::new(), waking: HashMap::new() };
     let mut has_new_keys = true;
     loop {
@@ -36,9 +54,12 @@ pub(crate) async fn scan(runtime: Arc<Runtime>, hosts: Arc<HostsByKind>, mut cha
     }
 }
 
+/// Wakes an actor of one kind, and returns whether it had to be activated.
+type Wake = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+
 struct Scan {
     runtime: Arc<Runtime>,
-    hosts: Arc<HostsByKind>,
+    hosts: BTreeMap<String, Wake>,
     /// Each kind is woken by a task of its own, so that a long backlog holds up no other kind.
     tasks: JoinSet<()>,
     /// The tasks that wake due actors, by their kind.
@@ -78,10 +99,10 @@ impl Scan {
     }
 }
 
-async fn wake_all(runtime: Arc<Runtime>, host: Arc<dyn Host>, names: Vec<String>) {
+async fn wake_all(runtime: Arc<Runtime>, wake: Wake, names: Vec<String>) {
     let mut activated = 0;
     for name in names {
-        activated += usize::from(host.wake(&name));
+        activated += usize::from(wake(&name));
         if activated == WAVE {
             activated = 0;
             sleep(VIEW_INTERVAL).await;

@@ -36,8 +36,8 @@ pub(crate) struct Agenda {
     alarm: watch::Sender<Millis>,
 }
 
-#[derive(Clone, Copy)]
-enum Task {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Task {
     Start,
     Expire,
     /// Drop the record of a deletion.
@@ -81,9 +81,11 @@ impl Agenda {
         self.items.pop_first().map(|(_, key)| key)
     }
 
-    fn next(&self, key: &str, entry: &Entry) -> Option<(Millis, Task)> {
+    pub(crate) fn next(&self, key: &str, entry: &Entry) -> Option<(Millis, Task)> {
         if entry.is_deleted() {
-            return Some((entry.written_at.saturating_add(millis(DELETION_MEMORY)), Task::Forget));
+            let forgotten = entry.written_at.saturating_add(millis(DELETION_MEMORY));
+            let answers = entry.answers.iter().map(|answer| answer.expires_at);
+            return Some((answers.fold(forgotten, Millis::max), Task::Forget));
         }
         let reminders = entry.reminders.iter().map(Reminder::next_attempt);
         if let Some(due) = reminders.chain(entry.is_awake.then_some(0)).min() {

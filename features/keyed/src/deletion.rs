@@ -1,6 +1,7 @@
 //! Deletes the state of a key from outside, without starting its actor.
 
-use mobula_actors::spawner::Watch;
+use std::sync::Arc;
+
 use mobula_actors::{CallError, DEADLINE_DEFAULT, Exit, Kind, Reply, SpawnBoxed, Why};
 use mobula_node::Node;
 use mobula_node::keys::hash_of;
@@ -10,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::agenda::Agenda;
+use crate::keeper::Running;
 use crate::limits::VIEW_INTERVAL;
 use crate::protocol::{Deletion, Entry, Request, Version};
 use crate::replica::{Acknowledge, Replica};
@@ -62,9 +64,16 @@ pub async fn delete<A: Kind<Args = String>>(node: &Node, key: &str) -> Result<bo
 }
 
 impl<A: Kind> Shards<A> {
-    /// Answers once the backup knows of the deletion.
-    pub(crate) fn delete(&self, key: &str, reply: Reply<Deletion>) {
+    /// Answers once the backup or the journal knows of the deletion.
+    pub(crate) fn delete(self: &Arc<Self>, key: &str, reply: Reply<Deletion>) {
         match self.lock_sleeping(key) {
+            Ok((replica, _)) if self.replicas.journal.get().is_some() => {
+                drop(replica);
+                match Running::enter(&self.replicas, key) {
+                    Some(running) => self.delete_in_journal(running, reply),
+                    None => reply.send(Deletion::Moving),
+                }
+            }
             Ok((replica, _)) if replica.entries.get(key).is_none_or(Entry::is_deleted) => {
                 drop(replica);
                 self.unsubscribe_all(key);
@@ -91,7 +100,8 @@ impl<A: Kind> Shards<A> {
                     return;
                 }
                 let had_state = keeper.replicas.get(keeper.shard).checkpoint(&keeper.key).is_some();
-                keeper.delete(Box::new(move || drop(sender.send(Deletion::Done { had_state }))));
+                keeper
+                    .delete_key(Box::new(move || drop(sender.send(Deletion::Done { had_state }))));
                 actor.stop(Exit::Normal);
             }));
         }
@@ -129,7 +139,8 @@ impl<A: Kind> Shards<A> {
         version: Version,
         stored: Acknowledge,
     ) {
-        replica.write(key, Entry::new(version, None), stored);
+        let answers = replica.entries.get(key).map(|it| it.answers.clone()).unwrap_or_default();
+        replica.write(key, Entry { answers, ..Entry::new(version, None) }, stored);
         drop(replica);
         self.replicas.changed.notify_one();
         self.unsubscribe_all(key);

@@ -181,6 +181,7 @@ impl<A: Kind> Shards<A> {
         if is_awaited && is_latest {
             replica.write(key, entry, Box::new(move || reply.send(Some(true))));
             self.replicas.changed.notify_one();
+            self.replicas.taken.notify_one();
         } else {
             // A shard that this node has let go itself may yet be claimed by one that awaits the key.
             let is_final = !held.released;

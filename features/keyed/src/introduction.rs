@@ -23,6 +23,7 @@ impl<A: Kind> Shards<A> {
     pub(crate) fn is_complete(&self, shard: Shard) -> bool {
         // This also applies to a shard that the view has just assigned to another node.
         self.misses_no_host()
+            && self.knows_where_keys_are()
             && !self.majority.is_lost()
             && self.has_consulted_all(shard, &self.directory.view())
     }
@@ -137,6 +138,7 @@ mod tests {
             introduced: true.into(),
             hurries: false.into(),
             majority: crate::majority::Majority::default(),
+            switch: crate::journal::Switch::default(),
             service: |_, _| None,
         };
         for shard in 0..=Shard::MAX {

@@ -3,18 +3,21 @@
 use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use mobula_actors::spawner::{Notice, Watch};
 use mobula_actors::{Control, Exit, Fault};
 use mobula_node::keys::hash_of;
 use mobula_node::topics::internals::SubscribedKey;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use serde_bytes::ByteBuf;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::journal::Held;
 use crate::limits::{BACKOFF, STATE_BYTES_MAX};
+use crate::once::answers::Answers;
 use crate::protocol::{Entry, Reminder, Version, millis, now};
 use crate::replica::{Acknowledge, Replica};
 use crate::sharding::Shard;
@@ -35,6 +38,10 @@ pub(crate) struct KeyCheckpoints {
     pub(crate) schedule: Mutex<Schedule>,
     /// The run has got a reminder.
     pub(crate) reminded: Notify,
+    /// `None` unless the key is in the journal.
+    pub(crate) held: Option<Box<Held>>,
+    /// `None` unless the key has got a `call_once`.
+    pub(crate) answers: Mutex<Option<Box<Answers>>>,
 }
 
 /// What the present run has done besides changing its state.
@@ -73,10 +80,14 @@ impl Schedule {
 }
 
 impl KeyCheckpoints {
+    pub(crate) fn replica(&self) -> MutexGuard<'_, Replica> {
+        self.replicas.get(self.shard)
+    }
+
     /// Returns the checkpoint for a new run, and goes back to the reminders that were stored with it.
     pub(crate) fn restore(&self) -> Option<Bytes> {
         let replica = self.replicas.get(self.shard);
-        let reminders = replica.entries.get(&self.key).map(|entry| entry.reminders.clone());
+        let reminders = replica.latest(&self.key).map(|entry| entry.reminders.clone());
         *self.schedule.lock() =
             Schedule { reminders: reminders.unwrap_or_default(), ..Schedule::default() };
         replica.checkpoint(&self.key)
@@ -87,10 +98,10 @@ impl KeyCheckpoints {
     pub(crate) fn set_awake(&self, is_awake: bool) {
         let mut replica = self.replicas.get(self.shard);
         let mut schedule = self.schedule.lock();
-        if let Some(entry) = replica.entries.get_mut(&self.key) {
+        if let Some(entry) = replica.latest_mut(&self.key) {
             entry.failed_starts = 0;
         }
-        let latest = replica.entries.get(&self.key);
+        let latest = replica.latest(&self.key);
         if !self.owns(&replica) {
             schedule.has_changed = true;
         } else if !schedule.is_deleted && latest.is_some_and(|it| it.is_awake) != is_awake {
@@ -102,7 +113,7 @@ impl KeyCheckpoints {
     /// Delays the next start without a message, so that a key which always fails does not spin. Starts that
     /// callers cause meanwhile do not lengthen the pause.
     pub(crate) fn pause_starts(&self) {
-        if let Some(entry) = self.replicas.get(self.shard).entries.get_mut(&self.key)
+        if let Some(entry) = self.replica().latest_mut(&self.key)
             && entry.not_before <= now()
         {
             entry.not_before = now() + millis(BACKOFF.pause(entry.failed_starts));
@@ -110,12 +121,32 @@ impl KeyCheckpoints {
         }
     }
 
-    /// Whether the ownership in which the actor started still lasts.
+    /// Whether the ownership in which the actor started still lasts. In a journal, only the claim counts.
     pub(crate) fn is_owner(&self) -> bool {
         self.owns(&self.replicas.get(self.shard))
     }
 
-    /// Returns the latest checkpoint, unless it is stored.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.held.as_ref().is_some_and(|held| held.is_fenced.load(Ordering::SeqCst))
+    }
+
+    /// Ends the run, or the first start.
+    pub(crate) fn kill(&self, exit: Exit) {
+        let control = self.control.lock().clone();
+        match control {
+            Some(control) => control.kill(exit),
+            None => self.killed.notify_waiters(),
+        }
+    }
+
+    /// Writes a deletion, after which nothing that the run does brings the key back (KU-5).
+    pub(crate) fn delete_key(&self, stored: Acknowledge) {
+        self.subscribers().inspect(|subscribers| subscribers.unsubscribe_all(&self.key));
+        *self.schedule.lock() = Schedule { is_deleted: true, ..Schedule::default() };
+        self.write(None, stored);
+    }
+
+    /// Returns the latest checkpoint, unless it is stored or goes to the journal.
     pub(crate) fn unconfirmed(&self) -> Option<Entry> {
         self.writes.lock().latest.as_deref().cloned()
     }
@@ -142,13 +173,19 @@ impl KeyCheckpoints {
     }
 
     fn owns(&self, replica: &Replica) -> bool {
-        replica.ownership.as_ref().is_some_and(|held| held.since == self.since)
+        match self.held {
+            Some(_) => !self.is_fenced(),
+            None => replica.ownership.as_ref().is_some_and(|held| held.since == self.since),
+        }
     }
 
     /// Stores a state together with the schedule of the run.
     fn write(&self, state: Option<&[u8]>, stored: Acknowledge) {
         self.finish_reminder();
+        self.finish_call();
+        self.finish_late_calls();
         let mut replica = self.replicas.get(self.shard);
+        let stored = self.checkpoint_answers(stored);
         let mut schedule = self.schedule.lock();
         schedule.has_changed = false;
         let entry = Entry {
@@ -166,11 +203,22 @@ impl KeyCheckpoints {
         let mut writes = self.writes.lock();
         let is_owner = self.owns(replica);
         let (term, count) = writes.version;
+        if let Some(held) = &self.held {
+            let version = (term, count.saturating_add(1));
+            if let Some(loaded) = replica.loaded.get_mut(&self.key).filter(|_| is_owner) {
+                (*loaded, writes.version) =
+                    (Entry { version, written_at: now(), ..entry }, version);
+                writes.waiting.push_back((version, stored));
+                held.changed.notify_one();
+            }
+            return;
+        }
         let version = replica
             .next_version(&self.key)
             .filter(|_| is_owner)
             .unwrap_or_else(|| (term, count.saturating_add(1)));
-        let entry = Entry { version, written_at: now(), ..entry };
+        let answers = self.checkpointed_answers();
+        let entry = Entry { version, written_at: now(), answers, ..entry };
         if is_owner {
             let writes = self.writes.clone();
             replica.write(
@@ -186,7 +234,7 @@ impl KeyCheckpoints {
 
     fn note_end(&self, exit: &Exit) {
         if *exit == Exit::Normal && !self.schedule.lock().is_deleted {
-            self.delete(Box::new(|| ()));
+            self.delete_key(Box::new(|| ()));
         } else if exit.is_abnormal() {
             self.schedule.lock().has_crashed = true;
             self.subscribers().inspect(|subscribers| subscribers.note_crash(&self.key));
@@ -198,6 +246,7 @@ impl KeyCheckpoints {
                 tracing::warn!(target: "mobula::keyed", key = self.key, %exit, "a keyed actor returns to its last checkpoint");
             }
         }
+        self.end_calls(exit);
         self.ended.notify_one();
     }
 
@@ -246,7 +295,7 @@ impl Watch for KeyCheckpoints {
     /// A stop first deletes what is stored of the key, so that the next start decides about a new one (KU-6).
     fn fails_start(&self, exit: &Exit) -> bool {
         let replica = self.replicas.get(self.shard);
-        *exit != Exit::Normal || replica.entries.get(&self.key).is_none_or(Entry::is_deleted)
+        *exit != Exit::Normal || replica.latest(&self.key).is_none_or(Entry::is_deleted)
     }
 
     fn deletes_at_stop(&self) -> bool {
@@ -254,20 +303,20 @@ impl Watch for KeyCheckpoints {
     }
 
     fn delete(&self, stored: Acknowledge) {
-        self.subscribers().inspect(|subscribers| subscribers.unsubscribe_all(&self.key));
-        *self.schedule.lock() = Schedule { is_deleted: true, ..Schedule::default() };
-        self.write(None, stored);
+        self.delete_key(stored);
     }
 
     fn has_no_state(&self) {
-        if self.schedule.lock().has_changed {
+        if self.has_new_answers() || self.schedule.lock().has_changed {
             let state = self.replicas.get(self.shard).checkpoint(&self.key);
             self.write(state.as_deref(), Box::new(|| ()));
         }
     }
 
     fn reminder_is_put_off(&self) {
-        self.put_reminder_off();
+        if !self.put_call_off() {
+            self.put_reminder_off();
+        }
     }
 
     fn as_any(&self) -> Option<&dyn Any> {
@@ -276,13 +325,13 @@ impl Watch for KeyCheckpoints {
 }
 
 impl Running {
-    /// Returns `None` if the shard is not served here, or the key has yet to arrive.
+    /// Returns `None` if the shard is not served here, or the key has yet to arrive or is being deleted.
     pub(crate) fn enter(replicas: &Arc<Replicas>, key: &str) -> Option<Self> {
         let hash = hash_of(key);
         let shard = hash as Shard;
         let mut replica = replicas.get(shard);
         let since = replica.serving().filter(|held| !held.awaited.contains_key(&hash))?.since;
-        let version = replica.next_version(key)?;
+        let version = replica.next_version(key).filter(|_| !replica.running.contains_key(key))?;
         let keeper = Arc::new(KeyCheckpoints {
             replicas: replicas.clone(),
             shard,
@@ -298,7 +347,10 @@ impl Running {
             })),
             schedule: Mutex::default(),
             reminded: Notify::new(),
+            held: replicas.journal.get().cloned().map(Held::new),
+            answers: Mutex::default(),
         });
+        replica.entries.get(key).inspect(|entry| keeper.load_answers(entry));
         replica.running.insert(key.into(), Arc::downgrade(&keeper));
         Some(Self(keeper))
     }
@@ -314,6 +366,7 @@ impl Drop for Running {
         let KeyCheckpoints { replicas, shard, key, .. } = &*self.0;
         let mut replica = replicas.get(*shard);
         replica.running.remove(&**key);
+        replica.loaded.remove(key);
         replica.reschedule(key, 0);
     }
 }

@@ -15,6 +15,14 @@ pub const STATE_BYTES_MAX: usize = 512 << 10;
 pub const WAITING_MAX: usize = keys::WAITING_MAX;
 /// The maximum size of all reminders of one key, with their names and their encoded messages.
 pub const REMINDER_BYTES_MAX: usize = 64 << 10;
+/// The maximum size of an answer that is kept for `call_once`.
+pub const ANSWER_BYTES_MAX: usize = 32 << 10;
+/// The size of the answers from which a key without a journal refuses new ids.
+pub const ANSWERS_BYTES_MAX: usize = 128 << 10;
+/// How long an answer is kept, by default.
+pub const KEEP_ANSWERS_DEFAULT: Duration = Duration::from_hours(24);
+/// The time for a `call_once` with all its repeats, by default.
+pub const CALL_ONCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a failed reminder comes again, and before a key that has failed starts without a message.
 pub const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The limit up to which that pause doubles with each failure of the reminder or the start.

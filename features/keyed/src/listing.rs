@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{CallError, Control, Exit, Kind};
 use mobula_node::Node;
 use mobula_node::keys::{ActorAndCheckpoint, KeyPage, KeyedActors, ReminderStatus};
 
+use crate::journal::Record;
 use crate::keeper::KeyCheckpoints;
 use crate::protocol::{Entry, Reminder};
 use crate::replica::Replica;
@@ -61,42 +63,74 @@ pub async fn reminders<A: Kind<Args = String>>(
 
 impl<A: Kind> KeyedActors for Shards<A> {
     fn kill(&self, key: &str) {
-        match (self.actor_of(key), self.keeper_of(key)) {
-            (Some(actor), _) => actor.kill(Exit::Killed),
-            (None, Some(keeper)) => keeper.killed.notify_waiters(),
-            (None, None) => {}
-        }
+        self.keeper_of(key).inspect(|keeper| keeper.kill(Exit::Killed));
     }
 
-    fn keys(&self, shard: Shard, from: &str) -> Option<KeyPage> {
-        self.is_complete(shard).then_some(())?;
-        let (replica, range) =
-            (self.replicas.get(shard), (Bound::Included(from), Bound::Unbounded));
-        let running = replica.running.range::<str, _>(range).map(|(key, _)| &**key);
-        let stored = replica.stored_keys(from).map(|(key, _)| &**key).take(PAGE_KEYS + 1);
-        let both = BTreeSet::from_iter(running.take(PAGE_KEYS + 1).chain(stored));
-        let mut keys = both.into_iter().map(str::to_owned);
-        Some(KeyPage { keys: keys.by_ref().take(PAGE_KEYS).collect(), next: keys.next() })
+    fn keys<'a>(&'a self, shard: Shard, from: &'a str) -> BoxFuture<'a, Option<KeyPage>> {
+        Box::pin(async move {
+            self.is_complete(shard).then_some(())?;
+            let Some((store, kind)) = self.replicas.journal.get() else {
+                return Some(self.keys_in_memory(shard, from));
+            };
+            if shard != 0 {
+                return Some(self.keys_in_memory(shard, from));
+            }
+            // The pages are those of the database, so the first one takes all others along.
+            let (mut keys, mut next) = (Vec::new(), from.is_empty().then(String::new));
+            while let Some(page) = next.map(|from| self.keys_in_memory(shard, &from)) {
+                keys.extend(page.keys);
+                next = page.next;
+            }
+            let page = store.keys(kind, from).await;
+            keys.extend(page.keys);
+            Some(KeyPage { keys, next: page.next })
+        })
     }
 
-    fn find(&self, key: &str) -> Option<ActorAndCheckpoint> {
-        self.is_complete(shard_of(key)).then_some(())?;
-        let checkpoint = self.replicas.get(shard_of(key)).checkpoint(key);
-        Some((self.actor_of(key), checkpoint))
+    fn find<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Option<ActorAndCheckpoint>> {
+        Box::pin(async move {
+            let checkpoint = self.entry_of(key).await?.state.map(|state| state.into_vec().into());
+            Some((self.actor_of(key), checkpoint))
+        })
     }
 
-    fn reminders(&self, key: &str) -> Option<Vec<ReminderStatus>> {
-        self.is_complete(shard_of(key)).then_some(())?;
+    fn reminders<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Option<Vec<ReminderStatus>>> {
         let status = |it: &Reminder| {
             let due = SystemTime::UNIX_EPOCH + Duration::from_millis(it.next_attempt());
             ReminderStatus::new(&it.name, due, it.period.map(Duration::from_millis), it.failures)
         };
-        let replica = self.replicas.get(shard_of(key));
-        Some(replica.entries.get(key).iter().flat_map(|it| &it.reminders).map(status).collect())
+        Box::pin(
+            async move { Some(self.entry_of(key).await?.reminders.iter().map(status).collect()) },
+        )
     }
 }
 
 impl<A: Kind> Shards<A> {
+    fn keys_in_memory(&self, shard: Shard, from: &str) -> KeyPage {
+        let (replica, range) =
+            (self.replicas.get(shard), (Bound::Included(from), Bound::Unbounded));
+        let running = replica.running.range::<str, _>(range).map(|(key, _)| &**key);
+        // A key is also held in the journal to see whether it exists.
+        let exists = |key: &&str| replica.loaded.get(*key).is_some_and(|it| !it.is_deleted());
+        let running = running.filter(|key| self.replicas.journal.get().is_none() || exists(key));
+        let stored = replica.stored_keys(from).map(|(key, _)| &**key).take(PAGE_KEYS + 1);
+        let both = BTreeSet::from_iter(running.take(PAGE_KEYS + 1).chain(stored));
+        let mut keys = both.into_iter().map(str::to_owned);
+        KeyPage { keys: keys.by_ref().take(PAGE_KEYS).collect(), next: keys.next() }
+    }
+
+    /// Returns the latest checkpoint, which is empty for an unknown key; `None` if this node cannot tell.
+    async fn entry_of(&self, key: &str) -> Option<Entry> {
+        self.is_complete(shard_of(key)).then_some(())?;
+        let in_memory = self.replicas.get(shard_of(key)).latest(key).cloned().unwrap_or_default();
+        match self.replicas.journal.get() {
+            Some((store, kind)) if in_memory.is_deleted() => {
+                Some(store.read(kind, key).await.ok()?.map(Record::into_entry).unwrap_or_default())
+            }
+            _ => Some(in_memory),
+        }
+    }
+
     pub(crate) fn keeper_of(&self, key: &str) -> Option<Arc<KeyCheckpoints>> {
         self.replicas.get(shard_of(key)).running.get(key)?.upgrade()
     }
@@ -114,6 +148,6 @@ impl Replica {
     }
 
     pub(crate) fn checkpoint(&self, key: &str) -> Option<Bytes> {
-        Some(Bytes::copy_from_slice(self.entries.get(key)?.state.as_ref()?))
+        Some(Bytes::copy_from_slice(self.latest(key)?.state.as_ref()?))
     }
 }

@@ -9,6 +9,7 @@ use mobula_node::keys::Mail;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
+use crate::once::answers::Answer;
 use crate::sharding::{Place, Shard};
 
 /// The size from which no further entry is added to a message.
@@ -109,6 +110,9 @@ pub(crate) struct Entry {
     /// Its actor runs, so the next owner starts it at once.
     pub(crate) is_awake: bool,
     pub(crate) reminders: Vec<Reminder>,
+    /// They outlast a deletion. Nodes of 0.5.0 lack this field.
+    #[serde(default)]
+    pub(crate) answers: Vec<Answer>,
     /// Until then only a message starts the key. Only the node that runs it knows this and the failed starts.
     #[serde(skip)]
     pub(crate) not_before: Millis,
@@ -116,7 +120,7 @@ pub(crate) struct Entry {
     pub(crate) failed_starts: u32,
 }
 
-/// A message that a key gets at a certain time.
+/// A message that a key gets at a certain time. In a journal, the names of its fields are part of the format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reminder {
     pub(crate) name: String,
@@ -154,6 +158,11 @@ impl Entry {
         !self.is_awake && !self.has_contents()
     }
 
+    /// Whether not even an answer is left.
+    pub(crate) fn is_void(&self) -> bool {
+        self.is_deleted() && self.answers.is_empty()
+    }
+
     pub(crate) fn has_contents(&self) -> bool {
         self.state.is_some() || !self.reminders.is_empty()
     }
@@ -161,7 +170,8 @@ impl Entry {
     /// Returns an upper bound for the encoded size.
     pub(crate) fn bytes(&self, key: &str) -> usize {
         let reminders = self.reminders.iter().map(Reminder::bytes).sum::<usize>();
-        128 + key.len() + self.state.as_ref().map_or(0, |state| state.len()) + reminders
+        let answers = self.answers.iter().map(Answer::bytes).sum::<usize>();
+        128 + key.len() + self.state.as_ref().map_or(0, |state| state.len()) + reminders + answers
     }
 }
 

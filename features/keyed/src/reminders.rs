@@ -141,7 +141,7 @@ fn set<A: Kind>(
     Ok(())
 }
 
-fn with_keeper<A: Kind, R>(
+pub(crate) fn with_keeper<A: Kind, R>(
     ctx: &Context<A>,
     change: impl FnOnce(&KeyCheckpoints) -> R,
 ) -> Option<R> {
@@ -214,8 +214,7 @@ impl KeyCheckpoints {
     fn fail_reminder(&self, failed: &Reminder) {
         let pause = BACKOFF.pause(failed.failures);
         let (mut replica, mut schedule) = (self.replicas.get(self.shard), self.schedule.lock());
-        let stored =
-            replica.entries.get_mut(&self.key).into_iter().flat_map(|it| &mut it.reminders);
+        let stored = replica.latest_mut(&self.key).into_iter().flat_map(|it| &mut it.reminders);
         for reminder in stored.chain(&mut schedule.reminders).filter(|it| it.name == failed.name) {
             reminder.not_before = now() + millis(pause);
             reminder.failures = failed.failures.saturating_add(1);

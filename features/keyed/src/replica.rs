@@ -24,6 +24,8 @@ pub(crate) type Awaited = BTreeMap<u64, BTreeMap<NodeId, bool>>;
 #[derive(Default)]
 pub(crate) struct Replica {
     pub(crate) entries: BTreeMap<String, Entry>,
+    /// The keys that this node holds in the journal. No other node gets these.
+    pub(crate) loaded: BTreeMap<String, Entry>,
     /// The entries do not say whether this is a copy, since a shard may be empty.
     pub(crate) trace: Trace,
     /// The latest term that has claimed the shard, and its node.
@@ -73,6 +75,15 @@ impl Default for Progress {
 impl Replica {
     pub(crate) fn new(agenda: Agenda) -> Self {
         Self { agenda, ..Self::default() }
+    }
+
+    /// Returns the latest checkpoint of a key that is in memory.
+    pub(crate) fn latest(&self, key: &str) -> Option<&Entry> {
+        self.loaded.get(key).or_else(|| self.entries.get(key))
+    }
+
+    pub(crate) fn latest_mut(&mut self, key: &str) -> Option<&mut Entry> {
+        self.loaded.get_mut(key).or_else(|| self.entries.get_mut(key))
     }
 
     /// Returns the ownership if new actors may start here.

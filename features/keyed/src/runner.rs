@@ -15,6 +15,7 @@
 //! - **KU-6** An actor that calls `ctx.stop()` while it starts for a new key has refused that key and its messages.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -29,7 +30,7 @@ use crate::agenda::sleep_until;
 use crate::keeper::{KeyCheckpoints, Running};
 use crate::limits::{HANDOVER_TIMEOUT, RETRY_PAUSE, VIEW_INTERVAL};
 use crate::options::KeyedOptions;
-use crate::protocol::now;
+use crate::protocol::{Entry, now};
 use crate::service::Key;
 use crate::sharding::{Activate, Inbox, Shard};
 use crate::shards::{HANDOVER_POLL, Replicas, Shards};
@@ -46,13 +47,18 @@ pub(crate) struct Runner<A: Kind> {
 }
 
 /// One run of the actor of a key.
-struct KeyRun<'a, A: Kind> {
-    runner: &'a Runner<A>,
-    shards: &'a Shards<A>,
-    keeper: &'a Arc<KeyCheckpoints>,
-    inbox: &'a Inbox<A::Msg>,
-    control: Arc<dyn Control>,
-    actor: ActorRef<A::Msg>,
+pub(crate) struct KeyRun<'a, A: Kind> {
+    pub(crate) runner: &'a Runner<A>,
+    pub(crate) shards: &'a Shards<A>,
+    pub(crate) keeper: &'a Arc<KeyCheckpoints>,
+    pub(crate) inbox: &'a Inbox<A::Msg>,
+    pub(crate) control: Arc<dyn Control>,
+    pub(crate) actor: ActorRef<A::Msg>,
+}
+
+struct FailedStart {
+    error: SpawnError,
+    has_state: bool,
 }
 
 /// How long an actor that has to move may take.
@@ -78,14 +84,28 @@ impl<A: Kind<Args: Key>> Activate<A::Msg> for Runner<A> {
             let is_known = self.replicas.get(inbox.shard).entries.contains_key(key);
             // A key without a checkpoint here may have one on a host whose copy has not been merged
             // yet.
-            let may_start = is_known || shards.is_complete(inbox.shard);
+            let may_start =
+                (is_known && shards.knows_where_keys_are()) || shards.is_complete(inbox.shard);
             let running = if may_start { Running::enter(&self.replicas, key) } else { None };
             let Some(running) = running else {
                 // The shard or the key is still on its way to this node.
-                return Box::pin(shards.wait_for_key(inbox)).await;
+                Box::pin(shards.wait_for_key(inbox)).await;
+                return shards.wait_for_journal(inbox);
             };
-            if let Err(error) = self.serve(&shards, &running.0, inbox).await {
-                Box::pin(shards.fail_start(running, inbox, error)).await;
+            let (failure, again) = {
+                let (keeper, serve) =
+                    (&running.0, pin!(self.serve_if_needed(&shards, &running.0, inbox)));
+                match &keeper.held {
+                    Some(held) => Box::pin(shards.hold(keeper, held, inbox, serve)).await,
+                    None => (serve.await, None),
+                }
+            };
+            drop(running);
+            if let Some(failure) = failure {
+                Box::pin(shards.fail_start(inbox, failure)).await;
+            }
+            if let Some(due) = again {
+                Box::pin(shards.wake_at(due, inbox)).await;
             }
         })
     }
@@ -103,6 +123,28 @@ impl<A: Kind<Args: Key>> Activate<A::Msg> for Runner<A> {
 }
 
 impl<A: Kind<Args: Key>> Runner<A> {
+    /// Runs the actor, unless the key has only been looked at, or has got repeats after its deletion.
+    async fn serve_if_needed(
+        &self,
+        shards: &Shards<A>,
+        keeper: &Arc<KeyCheckpoints>,
+        inbox: &Inbox<A::Msg>,
+    ) -> Option<FailedStart> {
+        if inbox.has_calls_once()
+            && keeper.replica().latest(&keeper.key).is_some_and(Entry::is_deleted)
+        {
+            Box::pin(inbox.answer_repeats(keeper)).await;
+        }
+        if !inbox.has_backlog() && !inbox.has_calls_once() {
+            return None;
+        }
+        let error = self.serve(shards, keeper, inbox).await.err()?;
+        if error != SpawnError::Start(Exit::Normal) {
+            keeper.pause_starts();
+        }
+        Some(FailedStart { error, has_state: keeper.replica().checkpoint(&keeper.key).is_some() })
+    }
+
     /// Runs the actor, and restarts it for as long as it has work on this node.
     async fn serve(
         &self,
@@ -122,6 +164,9 @@ impl<A: Kind<Args: Key>> Runner<A> {
             if let Some(node) = shards.directory.node() {
                 keys::rejoin(&node, &run.actor, &inbox.take_groups());
             }
+            if keeper.is_fenced() {
+                run.control.kill(Exit::Killed);
+            }
             keeper.set_awake(true);
             inbox.attach(run.actor.clone(), run.control.clone());
             tokio::select! {
@@ -129,6 +174,7 @@ impl<A: Kind<Args: Key>> Runner<A> {
                 () = keeper.ended.notified() => {}
                 never = run.work() => match never {},
                 never = run.remind() => match never {},
+                never = run.serve_calls_once() => match never {},
             }
             inbox.detach();
             if !Box::pin(run.finish()).await {
@@ -166,17 +212,23 @@ impl<A: Kind<Args: Key>> Runner<A> {
 }
 
 impl<A: Kind> Shards<A> {
-    /// Rejects the waiting calls of a key if this node is in a minority (KU-4). Returns whether it is.
+    /// Rejects the waiting calls of a key if this node is in a minority or refuses the kind (KU-4). Returns whether it does.
     fn rejects_calls(&self, inbox: &Inbox<A::Msg>) -> bool {
         let is_minority = self.majority.is_lost();
         if is_minority {
             inbox.reject_calls(&Why::denied_for_now("its node reaches no majority of the cluster"));
         }
-        is_minority
+        let refusal = self.switch.refusal();
+        refusal.inspect(|reason| _ = inbox.reject_calls(&Why::Denied((*reason).into())));
+        is_minority || refusal.is_some()
     }
 
     /// Tells the callers of a key why its actor has not started.
-    async fn fail_start(&self, running: Running, inbox: &Inbox<A::Msg>, error: SpawnError) {
+    async fn fail_start(
+        &self,
+        inbox: &Inbox<A::Msg>,
+        FailedStart { error, has_state }: FailedStart,
+    ) {
         // With groups left in the inbox, the key would be activated again at once.
         inbox.take_groups();
         if error == SpawnError::Start(Exit::Normal) {
@@ -193,13 +245,11 @@ impl<A: Kind> Shards<A> {
             true => Why::Denied(error.to_string().into()),
             false => Why::denied_for_now(&error.to_string()),
         };
-        running.0.pause_starts();
-        drop(running);
-        let has_state = self.replicas.get(inbox.shard).checkpoint(&inbox.key).is_some();
         let retry_at = (!is_unreadable).then(|| Instant::now() + RETRY_PAUSE);
         while has_state && !self.directory.view().staying.is_empty() {
-            let is_due =
-                retry_at.is_some_and(|at| at <= Instant::now()) || version() != failed_version;
+            let is_due = retry_at.is_some_and(|at| at <= Instant::now())
+                || version() != failed_version
+                || inbox.take_wake();
             if is_due || inbox.is_evicted() || inbox.reject_calls(&why) == 0 {
                 return;
             }
@@ -348,8 +398,9 @@ impl<A: Kind> KeyRun<'_, A> {
         let groups = self.groups();
         loop {
             if !self.inbox.is_evicted()
-                && (self.control.backlog() > 0 || self.inbox.has_work())
+                && (self.control.backlog() > 0 || self.inbox.has_backlog())
                 && !self.control.has_ended()
+                && !self.keeper.is_fenced()
             {
                 return true;
             }
@@ -359,8 +410,8 @@ impl<A: Kind> KeyRun<'_, A> {
             }
             // Nobody will confirm the checkpoint of an orphan, so it does not wait. That of a minority is in its
             // replica, from where it is copied once there is a majority.
-            let is_in_vain =
-                self.is_orphaned() || (self.shards.majority.is_lost() && self.may_give_up());
+            let is_in_vain = self.keeper.held.is_none()
+                && (self.is_orphaned() || (self.shards.majority.is_lost() && self.may_give_up()));
             if self.is_orphaned() && !self.keeper.is_confirmed() {
                 tracing::error!(target: "mobula::keyed", kind = A::NAME, key = self.keeper.key, "the last checkpoint of a key is lost, because another node has taken the key without a handover");
             }
@@ -382,7 +433,7 @@ impl<A: Kind> KeyRun<'_, A> {
     }
 
     /// Waits until the actor is between two messages. Returns `None` if it has ended.
-    async fn activity(&self) -> Option<Activity> {
+    pub(crate) async fn activity(&self) -> Option<Activity> {
         let (sender, activity) = oneshot::channel();
         self.control.probe(Box::new(move |activity| {
             // This fails if the runner has turned to something else.

@@ -9,13 +9,15 @@ use std::time::Duration;
 use mobula_actors::id::NodeId;
 use mobula_actors::{ActorRef, Fault, Kind, OnPartition};
 use mobula_net::Verb;
-use mobula_node::check::Description;
-use mobula_node::keys::time_for_pipes;
+use mobula_node::check::{Description, Finding};
+use mobula_node::keys::{offer, time_for_pipes};
 use mobula_node::{
     Extension, NoNode, Node, NodeBuilder, StatusTable, StatusValue, WeakNode, extension,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::check;
+use crate::journal::{KIND_PREFIX, Switch, hosts_label};
 use crate::limits::{IDLE_DEFAULT, VIEW_INTERVAL};
 use crate::majority::{Majority, NO_MAJORITY};
 use crate::options::KeyedOptions;
@@ -44,7 +46,10 @@ pub trait KeyedBuilder: Sized {
         Self: Into<NodeBuilder>,
     {
         let activations = Activations::new(label::<A>());
-        let builder = sharding::host(self.into(), &activations);
+        let mut builder = sharding::host_with_call_once(self.into(), &activations);
+        if options.journal {
+            builder = offer(builder, &hosts_label::<A>());
+        }
         builder.with(Keyed::<A> { options, activations, shards: OnceLock::new() })
     }
 }
@@ -83,13 +88,22 @@ pub struct KeyedStatus {
     pub hosts: usize,
     /// The actors that are awake.
     pub running: usize,
-    /// The keys of this node that have a checkpoint.
+    /// The keys of this node that have a checkpoint in memory, which excludes those in a journal.
     pub keys: usize,
     /// The keys of other nodes of which this one has a copy.
     pub copies: usize,
     /// The shards that are still being taken over, handed over or copied. When this is 0 on each of
     /// two or more hosts, any one of them can be lost.
     pub unsettled_shards: usize,
+    /// Whether the kind has switched to the [journal](KeyedOptions::journal), and all keys of this node are there.
+    /// When this holds on each host, all of them can be lost.
+    #[serde(default, deserialize_with = "false_if_missing")]
+    pub is_in_journal: bool,
+}
+
+/// A status is read by position, and that of release 0.5.0 ends before this field.
+fn false_if_missing<'de, D: serde::Deserializer<'de>>(field: D) -> Result<bool, D::Error> {
+    Ok(bool::deserialize(field).unwrap_or(false))
 }
 
 impl KeyedBuilder for NodeBuilder {
@@ -110,7 +124,7 @@ impl KeyedNode for Node {
 }
 
 pub(crate) fn label<A: Kind>() -> String {
-    ["keyed:", A::NAME].concat()
+    [KIND_PREFIX, A::NAME].concat()
 }
 
 /// The service behind [`KeyedBuilder::host_keyed`]. Observers name it to get each [`KeyedStatus`].
@@ -141,6 +155,7 @@ impl<A: Kind> Keyed<A> {
             }
             status.unsettled_shards += usize::from(!settled);
         }
+        status.is_in_journal = status.hosts > 0 && shards.is_in_journal();
         status
     }
 
@@ -179,12 +194,11 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
         let node = node.upgrade().ok_or(NoNode)?;
         let waits = self.options.on_partition == OnPartition::Wait;
-        if waits {
-            extension::ready_when(&node, |node| {
-                let shards = node.extension::<Self>().and_then(|it| it.shards.get().cloned());
-                shards.is_some_and(|shards| shards.majority.is_proven())
-            });
-        }
+        let switch = Switch::new::<A>(&node, self.options)?;
+        extension::ready_when(&node, |node| {
+            let shards = node.extension::<Self>().and_then(|it| it.shards.get().cloned());
+            shards.is_some_and(|it| it.majority.is_proven() && it.switch.refusal().is_none())
+        });
         // A node that does not know the other hosts yet would start all keys without their state.
         extension::joined(&node).await;
         let replicas = Arc::new(Replicas::new(self.options.expiry));
@@ -197,6 +211,7 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
             introduced: false.into(),
             hurries: false.into(),
             majority: Majority::new(self.options.on_partition),
+            switch,
             service: Node::extension_on::<Self>,
         });
         replicas.subscribers.get_or_init(|| Arc::downgrade(&shards) as _);
@@ -220,6 +235,7 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
         shards.run(shards.clone().keep_replicated());
         shards.run(shards.clone().follow_leavers());
         shards.run(shards.clone().follow_agendas());
+        shards.meet_journal(self.options);
         if waits {
             // So a healthy node is ready when its start returns.
             shards.prove_majority().await;
@@ -238,9 +254,18 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
         let subject = format!("keyed {}", A::NAME);
         program.actors::<A>(&subject);
         // Mobula's own kinds follow its own rules for upgrades.
-        if let Some(shards) = self.shards.get().filter(|_| !A::NAME.starts_with("mobula.")) {
+        if A::NAME.starts_with("mobula.") {
+            return;
+        }
+        let has_switched = self.shards.get().is_some_and(|shards| shards.switch.has_switched());
+        check::describe(program, A::NAME, self.options.journal, has_switched);
+        if let Some(shards) = self.shards.get() {
             shards.describe_stored(&subject, program);
         }
+    }
+
+    async fn findings(&self, running: &Description) -> Vec<Finding> {
+        check::refusals(running, &[])
     }
 
     fn has_made_copies(&self) -> bool {
@@ -264,7 +289,13 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
         let mut problem = StatusTable::new("Keys without a majority", ["Kind", "Problem"]);
         problem.push([A::NAME.into(), StatusValue::Warning(NO_MAJORITY.into())]);
         let is_lost = self.shards.get().is_some_and(|shards| shards.majority.is_lost());
-        [table].into_iter().chain(is_lost.then_some(problem)).collect()
+        let mut journal = StatusTable::new("Keys in the journal", ["Kind", "State"]);
+        let state = self.shards.get().and_then(|shards| shards.journal_state());
+        let has_state = state.map(|state| journal.push([A::NAME.into(), state])).is_some();
+        [Some(table), is_lost.then_some(problem), has_state.then_some(journal)]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     async fn drain(&self, timeout: Duration) {

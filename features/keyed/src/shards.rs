@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
 use crate::agenda::Agenda;
+use crate::journal::{Store, Switch};
 use crate::majority::Majority;
 use crate::protocol::{KeyedMsg, Millis, PAGE_BYTES, Request, Update};
 use crate::replica::Replica;
@@ -29,6 +30,10 @@ pub(crate) struct Replicas {
     pub(crate) awaits: Notify,
     /// This node has lost a shard, which it may have to claim again.
     pub(crate) lost: Notify,
+    /// This node has taken shards or keys over.
+    pub(crate) taken: Notify,
+    /// The journal and the name of the kind in it, once keys start from there.
+    pub(crate) journal: OnceLock<(Arc<dyn Store>, Arc<str>)>,
     /// When the first item of any agenda is due.
     pub(crate) alarm: watch::Sender<Millis>,
     pub(crate) subscribers: OnceLock<Weak<dyn Subscribers>>,
@@ -43,6 +48,8 @@ impl Replicas {
             changed: Notify::new(),
             awaits: Notify::new(),
             lost: Notify::new(),
+            taken: Notify::new(),
+            journal: OnceLock::new(),
             alarm,
             subscribers: OnceLock::new(),
         }
@@ -65,6 +72,7 @@ pub(crate) struct Shards<A: Kind> {
     /// Whether the time of a drain is nearly up.
     pub(crate) hurries: AtomicBool,
     pub(crate) majority: Majority,
+    pub(crate) switch: Switch,
     /// Returns the service of the kind on a node.
     pub(crate) service: fn(&mobula_node::Node, NodeId) -> Option<ActorRef<KeyedMsg<A>>>,
 }
@@ -113,7 +121,9 @@ impl<A: Kind> Shards<A> {
             self.activations.mentions.note(from);
         }
         match request {
-            Request::HandOver { shards, hosts, reply } if self.agrees(&shards, &hosts) => {
+            Request::HandOver { shards, hosts, reply }
+                if self.agrees(&shards, &hosts) && !self.must_refuse(from) =>
+            {
                 self.let_go(&shards);
                 let this = self.clone();
                 Handle::current().spawn_boxed(async move {
@@ -184,7 +194,11 @@ impl<A: Kind> Shards<A> {
 
     fn store(&self, update: Update, from: NodeId) -> Result<(), Shard> {
         let Update { shard, term, entries } = update;
-        self.if_owner(shard, term, from, |replica| replica.keep(entries)).then_some(()).ok_or(shard)
+        let keep = |replica: &mut Replica| {
+            replica.keep(entries);
+            self.switch.compare(replica);
+        };
+        self.if_owner(shard, term, from, keep).then_some(()).ok_or(shard)
     }
 
     /// Applies a change that `node` asks for, unless the shard has a later owner.

@@ -92,6 +92,10 @@ impl<A: Kind> Shards<A> {
         });
     }
 
+    pub(crate) fn is_subscribed(&self, key: &str) -> bool {
+        self.topics_of(key).next().is_some()
+    }
+
     /// Returns the topics to which a key has subscribed, each with its relay if this node has one.
     fn topics_of(&self, key: &str) -> impl Iterator<Item = (String, Option<Arc<Relay>>)> {
         let topics = {

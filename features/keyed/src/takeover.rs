@@ -37,7 +37,7 @@ impl<A: Kind> Shards<A> {
             if let shards @ 1.. = std::mem::take(&mut lost) {
                 tracing::error!(
                     target: "mobula::keyed", kind = A::NAME, node = %self.me, shards,
-                    "the hosts that had copies of some shards are dead or cut off, so the keys of those start with empty state: lose only one host at a time, or use entities"
+                    "the hosts that had copies of some shards are dead or cut off, so the keys of those start with empty state: lose only one host at a time, or give the kind the option `journal`"
                 );
             }
             if missing.is_empty() {
@@ -110,7 +110,8 @@ impl<A: Kind> Shards<A> {
         shards.iter().for_each(|shard| self.start_subscribers(*shard));
         self.replicas.changed.notify_one();
         self.replicas.awaits.notify_one();
-        Some(lost)
+        self.replicas.taken.notify_one();
+        Some(if self.switch.has_switched() { 0 } else { lost })
     }
 
     /// Returns the highest term that `host` has seen, and the keys that are still leaving it.
@@ -176,6 +177,7 @@ impl<A: Kind> Shards<A> {
                 ownership.awaited.entry(leaver.hash).or_default().insert(*host, leaver.stays);
             }
         }
+        self.switch.compare(&mut replica);
         replica.reschedule_all();
     }
 }

@@ -69,7 +69,7 @@ impl<T: Wire> Reply<T> {
         match received(call, encode) {
             Ok(Received::Remote(remote)) => Ok(Self(Side::Remote(remote))),
             Ok(Received::Unwanted) => Ok(Self(Side::Unwanted)),
-            Ok(Received::Stored) => Ok(Self(Side::Spent)),
+            Ok(Received::Stored) => Ok(detached::reply().unwrap_or_else(|| Self(Side::Spent))),
             Err(why) => detached::reply().ok_or_else(|| de::Error::custom(why)),
         }
     }

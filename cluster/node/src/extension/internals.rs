@@ -38,6 +38,13 @@ pub fn engine(node: &Node) -> &Engine {
     &node.0.engine
 }
 
+/// Returns the node of an engine, unless it has ended.
+#[doc(hidden)]
+#[must_use]
+pub fn node_of(engine: &Engine) -> Option<Node> {
+    Node::of_engine(engine).ok()
+}
+
 /// Returns the transport to other nodes; `None` for a node without a cluster.
 #[must_use]
 pub fn carrier(node: &Node) -> Option<Arc<dyn Carrier>> {

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::NodeId;
 use mobula_actors::{CallError, Control, DEADLINE_DEFAULT, Reply, Why};
 use mobula_decisions::machine::SharedSort;
@@ -23,14 +24,15 @@ pub trait KeyedActors: Send + Sync + 'static {
     /// Kills the actor of a key, if it runs here.
     fn kill(&self, key: &str);
 
-    /// Returns the keys of a shard from one on; `None` if the shard is not served here.
-    fn keys(&self, shard: Shard, from: &str) -> Option<KeyPage>;
+    /// Returns the keys of a shard from one on; `None` if the shard is not served here. The keys in a journal all count
+    /// as those of shard 0.
+    fn keys<'a>(&'a self, shard: Shard, from: &'a str) -> BoxFuture<'a, Option<KeyPage>>;
 
     /// Returns what there is of a key; `None` if its shard is not served here.
-    fn find(&self, key: &str) -> Option<ActorAndCheckpoint>;
+    fn find<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Option<ActorAndCheckpoint>>;
 
     /// Returns the stored reminders of a key, with the same `None`.
-    fn reminders(&self, key: &str) -> Option<Vec<ReminderStatus>>;
+    fn reminders<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Option<Vec<ReminderStatus>>>;
 }
 
 /// A reminder of a key, as an operator sees it.
@@ -73,9 +75,12 @@ impl Directory {
     /// # Errors
     /// Fails if a shard has no owner for 5 s, or if this node lacks the right `checkpoint`.
     pub async fn list_keys(&self) -> Result<Vec<String>, CallError> {
-        let shards = (0..=Shard::MAX).map(|shard| self.keys_of(shard));
+        let shards = (1..=Shard::MAX).map(|shard| self.keys_of(shard));
         let mut keys = Vec::from_iter(try_join_all(shards).await?.into_iter().flatten());
+        // The journal comes last, since keys may be moving there.
+        keys.extend(self.keys_of(0).await?);
         keys.sort_unstable();
+        keys.dedup();
         Ok(keys)
     }
 

@@ -14,7 +14,7 @@ use mobula_actors::wire::{CallId, Outgoing, Schema, named};
 use mobula_actors::{CallError, Engine, Exit, Why};
 use serde::Serialize;
 
-use super::directory::Directory;
+use super::directory::{Directory, call_once_gateway};
 use super::routes::Route;
 use super::view::{Shard, View, hash_of};
 use super::{KEY_BYTES_MAX, VIEW_INTERVAL};
@@ -50,6 +50,7 @@ pub struct KeyCarrier {
     hash: u64,
     variant: Option<u8>,
     schema: Option<&'static Schema>,
+    is_for_call_once: bool,
 }
 
 /// What precedes a message. The gateway reads both as one struct.
@@ -70,7 +71,15 @@ impl KeyCarrier {
             hash: hash_of(&to.key),
             variant: to.variant,
             schema,
+            is_for_call_once: false,
         })
+    }
+
+    /// Sends to the gateway for `call_once` instead, which only the hosts of keyed actors have.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_call_once(self) -> Self {
+        Self { is_for_call_once: true, ..self }
     }
 
     /// Returns the route for a reference.
@@ -125,7 +134,10 @@ impl KeyCarrier {
         if self.schema.is_none() && !message.is_named {
             return Err(message.ask_for_names());
         }
-        let gateway = self.directory.gateway(host);
+        let mut gateway = self.directory.gateway(host);
+        if self.is_for_call_once {
+            gateway.actor = call_once_gateway(gateway.actor);
+        }
         let addressed = self
             .address(view.backup(self.hash as Shard, host), message)
             .map_err(Why::Incompatible)?;

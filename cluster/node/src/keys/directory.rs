@@ -155,6 +155,13 @@ pub fn gateway_id(label: &str, node: NodeId) -> ActorId {
     gateway_of(hash_of(label), node)
 }
 
+/// Returns the id under which a gateway takes the requests of `call_once`.
+#[doc(hidden)]
+#[must_use]
+pub fn call_once_gateway(gateway: ActorId) -> ActorId {
+    ActorId { number: 2, ..gateway }
+}
+
 fn gateway_of(kind: u64, node: NodeId) -> ActorId {
     let key = u64::from_le_bytes(std::array::from_fn(|at| node.key.0[at]));
     ActorId { origin: kind ^ key ^ node.boot, number: 1 }

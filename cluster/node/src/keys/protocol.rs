@@ -88,13 +88,16 @@ impl KeyMsg {
                 }
             }
             Self::Keys { label, shard, from, page } => {
-                page.send(actors(&label).and_then(|actors| actors.keys(shard, &from)));
+                let Some(actors) = actors(&label) else { return page.send(None) };
+                page.send(actors.keys(shard, &from).await);
             }
             Self::Reminders { label, key, reminders } => {
-                reminders.send(actors(&label).and_then(|actors| actors.reminders(&key)));
+                let Some(actors) = actors(&label) else { return reminders.send(None) };
+                reminders.send(actors.reminders(&key).await);
             }
             Self::State { label, key, state } => {
-                state.send(match actors(&label).and_then(|actors| actors.find(&key)) {
+                let Some(actors) = actors(&label) else { return state.send(None) };
+                state.send(match actors.find(&key).await {
                     Some((actor, checkpoint)) => Some(ActorState::of(actor, checkpoint).await),
                     None => None,
                 });

@@ -10,10 +10,10 @@ use serde_bytes::ByteBuf;
 
 use crate::codec::{Name, Slot, encode_unbounded};
 use crate::error::Result;
-use crate::idempotency::RequestId;
 use crate::run::Run;
 use crate::runtime::Runtime;
 use crate::store::{Statement, sql};
+use mobula_keyed::answers::RequestId;
 
 /// The number of answers that one statement deletes.
 const EXPIRED_AT_A_TIME: i64 = 1_000;
@@ -101,7 +101,7 @@ pub(crate) async fn delete_expired(runtime: &Runtime) {
     while runtime.committer.execute(vec![delete.clone()]).await.len() as i64 == EXPIRED_AT_A_TIME {}
 }
 
-fn slot(key: &str) -> Slot {
+pub(crate) fn slot(key: &str) -> Slot {
     let mut hash = [0; 8];
     hash.copy_from_slice(&blake3::hash(key.as_bytes()).as_bytes()[..8]);
     Slot::Answer(i64::from_le_bytes(hash))

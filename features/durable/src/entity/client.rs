@@ -11,7 +11,7 @@ use serde_bytes::ByteBuf;
 use super::Entity;
 use super::events::{EventId, Events};
 use super::input::{EntityError, Input, Request};
-use crate::idempotency::IdempotencyKey;
+use crate::IdempotencyKey;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::request::{self, Repeat};
 use crate::runtime::label;

@@ -1,35 +1,15 @@
 //! What the host of an entity receives, and how a request can fail.
 
 use mobula_actors::wire::detached;
-use mobula_actors::{CallError, Protocol, Reply, Wire};
+use mobula_actors::{Protocol, Reply, Wire};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
-use thiserror::Error;
 
 use super::events::{EventId, Page};
+pub(crate) use crate::EntityError;
+use crate::IdempotencyKey;
 use crate::codec::encode;
-use crate::idempotency::{IdempotencyKey, RequestId};
-
-/// A failed request through an [`EntityRef`](crate::EntityRef).
-#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum EntityError {
-    /// The handler has returned this fault, or has panicked. Nothing is stored, not even the key.
-    #[error("the handler failed, and nothing is stored: {0}")]
-    Failed(String),
-    /// The entity has handled another request with this idempotency key.
-    #[error(
-        "the idempotency key was used for a different request, so this one has no effect: if it is a repeat, \
-         compare it with the first"
-    )]
-    KeyReused,
-    /// A key or a message is invalid, or an event cannot be read.
-    #[error("{0}")]
-    Invalid(String),
-    /// No answer has arrived. The error says whether the request may have taken effect.
-    #[error(transparent)]
-    Call(#[from] CallError),
-}
+use mobula_keyed::answers::RequestId;
 
 /// The index of [`Input::Message`].
 pub(crate) const MESSAGE_VARIANT: u8 = 0;

@@ -31,7 +31,8 @@ pub(crate) fn erase(actor: &Name, format: u32) -> Vec<Statement> {
     let mut statements = Vec::from(statements.map(|sql| sql!(sql, kind, name)));
     if format >= 3 {
         statements.extend([
-            sql!("DELETE FROM mobula_answer WHERE kind = $1 AND name = $2", kind, name),
+            // Its answers may be all that is left of a keyed actor.
+            sql!("DELETE FROM mobula_answer WHERE kind = $1 AND name = $2 RETURNING id", kind, name),
             sql!("UPDATE mobula_projected SET sequence = -1, erasures = erasures + 1 WHERE kind = $1 AND name = $2", kind, name),
             // A projection does not read the bodies of its messages.
             sql!(

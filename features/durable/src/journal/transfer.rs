@@ -16,7 +16,14 @@ struct TableCopy {
     insert: &'static str,
 }
 
-const TABLES: [TableCopy; 7] = [
+const TABLES: [TableCopy; 8] = [
+    // Without these notes, a node that lacks the option would start the keys of a kind empty.
+    TableCopy {
+        since: 1,
+        keys: 0,
+        select: "SELECT name, value FROM mobula_meta WHERE name LIKE 'keyed:%'",
+        insert: "INSERT INTO mobula_meta VALUES ($1, $2) ON CONFLICT DO NOTHING",
+    },
     TableCopy {
         since: 1,
         keys: 1,

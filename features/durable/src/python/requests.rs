@@ -15,7 +15,6 @@ use crate::codec::{Name, decode_sent, encode_unbounded};
 use crate::entity::client::{EntityRef, read_answer};
 use crate::entity::input::{self, EntityError};
 use crate::error::JournalError;
-use crate::idempotency;
 use crate::inbox::{Filter, WorkflowList};
 use crate::runtime::is_hosted;
 use crate::schedule::{Change, Overlap, Schedule};
@@ -186,7 +185,7 @@ fn call(method: &str, arguments: &str, key: Option<String>) -> Result<input::Req
 }
 
 fn fingerprint(method: &str, arguments: &str) -> Result<String, Refusal> {
-    Ok(idempotency::text_of(blake3::hash(&call(method, arguments, None)?.message)))
+    Ok(mobula_keyed::answers::text_of(blake3::hash(&call(method, arguments, None)?.message)))
 }
 
 fn check_hosted(node: &Node, kind: &str) -> Result<(), JournalError> {

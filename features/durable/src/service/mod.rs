@@ -16,6 +16,7 @@ use futures::future::join_all;
 use mobula_actors::id::NodeId;
 use mobula_actors::observe::{Counter, Gauge};
 use mobula_actors::{Fault, SpawnBoxed, Wire};
+use mobula_keyed::journal::refusals;
 use mobula_keyed::sharding::{Directory, shard_of};
 use mobula_net::Verb;
 use mobula_node::check::{Description, Effect as Harm, Finding};
@@ -166,7 +167,8 @@ impl Durable {
 
     /// Shares a value, such as a pool of connections or an HTTP client, with the
     /// [steps](crate::StepRun::state), [handlers](crate::Tx::state) and [sinks](Effect::state) on this
-    /// node. They find it by its type, and a later value of the same type replaces it.
+    /// node. They find it by its type, and a later value of the same type replaces it. If there is none, they get the one from
+    /// [`NodeBuilder::provide`].
     ///
     /// The value must not hold the [`Node`], which would then never end when its last clone is dropped.
     ///
@@ -272,6 +274,7 @@ impl Durable {
 impl DurableBuilder for NodeBuilder {
     fn durable(self, durable: Durable) -> Self {
         let builder = durable.journal_label().into_iter().fold(self, Self::label);
+        let builder = mobula_node::extension::prepare(builder, crate::keyed::Announcement(durable.journal.clone()));
         durable.hosts.iter().fold(builder, |builder, host| host.register(builder)).with(durable)
     }
 }
@@ -350,11 +353,15 @@ impl Extension for Durable {
         tables.unwrap_or_default().into_iter().flatten().flatten().collect()
     }
 
-    async fn findings(&self, _: &Description) -> Vec<Finding> {
+    async fn findings(&self, running: &Description) -> Vec<Finding> {
         if self.is_checked.swap(true, Ordering::Relaxed) {
             return Vec::new();
         }
-        self.check_workflows().await.unwrap_or_else(|error| {
+        let findings = async {
+            let refusals = refusals(running, &self.journal.keyed_kinds().await?);
+            Ok([self.check_workflows().await?, refusals].concat())
+        };
+        findings.await.unwrap_or_else(|error: crate::JournalError| {
             vec![Finding::new(Harm::Refused, "workflows", format!("they cannot be read: {error}"))]
         })
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use mobula_actors::{Fault, SpawnBoxed};
+use mobula_keyed::journal::Journals;
 use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::Directory;
 use mobula_node::{Node, Standing, WeakNode, extension};
@@ -20,6 +21,7 @@ use crate::error::JournalError;
 use crate::exclusive::Authority;
 use crate::host::{Host, HostsByKind};
 use crate::inbox::{Asker, Question};
+use crate::keyed::KeyStore;
 use crate::projection::sweep::Sweeper;
 use crate::runtime::{Runtime, label};
 use crate::sink::KIND_PREFIX;
@@ -44,11 +46,14 @@ pub(super) struct Started {
     pub(super) trees: Trees,
     /// The stuck actors of the whole journal, or 0 if another node counts them.
     pub(super) stuck: Arc<AtomicU64>,
+    /// Keyed actors can begin to use it as long as this exists.
+    _keys: Arc<KeyStore>,
 }
 
 impl Started {
     pub(super) async fn new(durable: &Durable, node: &Node) -> Result<Self, Fault> {
         let (lock, witness) = prepare(durable).await?;
+        let keyed_kinds = durable.journal.keyed_kinds().await?;
         let label = durable.journal_label().unwrap_or_default();
         extension::joined(node).await;
         check_journals(node, &label, boot_of(node))?;
@@ -64,7 +69,9 @@ impl Started {
         let trees = Trees::new(runtime.clone(), directory.clone());
         let by_kind = durable.hosts.iter().map(|host| (host.kind().to_owned(), host.clone()));
         let (witness, hosts) = (Arc::new(witness), Arc::new(by_kind.collect()));
-        let started = Self { runtime, witness, directory, hosts, trees, stuck: Arc::default() };
+        let _keys = KeyStore::open(&runtime, node, keyed_kinds);
+        let started =
+            Self { runtime, witness, directory, hosts, trees, stuck: Arc::default(), _keys };
         let hosts = durable.hosts.clone();
         let guard = Guard { _tasks: started.spawn_tasks(&hosts, node), label, hosts, _lock: lock };
         Handle::current().spawn_boxed(guard.hold(started.directory.clone()));
@@ -73,13 +80,12 @@ impl Started {
 
     fn spawn_tasks(&self, hosts: &[Arc<dyn Host>], node: &Node) -> JoinSet<()> {
         let (runtime, mut tasks) = (&self.runtime, JoinSet::new());
-        if !hosts.is_empty() {
-            // This node gets new keys only when the nodes of the journal change.
-            let changes = Changes::new(runtime.clone(), std::slice::from_ref(&self.directory));
-            let scan = waker::scan(runtime.clone(), self.hosts.clone(), changes);
-            // The work that continues now may need tasks, services or other parts of the node.
-            tasks.spawn(extension::started(node).then(|()| scan));
-        }
+        let keyed = Journals::of(extension::engine(node));
+        // This node gets new keys only when the nodes of the journal change.
+        let changes = Changes::new(runtime.clone(), std::slice::from_ref(&self.directory));
+        let scan = waker::scan(runtime.clone(), self.hosts.clone(), keyed.clone(), changes);
+        // The work that continues now may need tasks, services or other parts of the node.
+        tasks.spawn(extension::started(node).then(|()| scan));
         for host in hosts {
             if let Some(entities) = host.projects() {
                 let kinds = [host.kind(), entities].map(str::to_owned);
@@ -91,8 +97,8 @@ impl Started {
         tasks.spawn(waker::notify(runtime.clone(), node.downgrade(), Durable::send_wake));
         tasks.spawn(upkeep::announce_commits(runtime.clone(), self.witness.clone()));
         tasks.spawn(upkeep::expire_answers(runtime.clone()));
-        tasks.spawn(upkeep::watch_erasures(runtime.clone()));
-        tasks.spawn(upkeep::watch_losses(runtime.clone(), hosts.to_vec()));
+        tasks.spawn(upkeep::watch_erasures(runtime.clone(), keyed.clone()));
+        tasks.spawn(upkeep::watch_losses(runtime.clone(), hosts.to_vec(), keyed));
         tasks.spawn(upkeep::count_stuck(
             runtime.clone(),
             self.directory.clone(),

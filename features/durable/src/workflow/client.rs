@@ -15,12 +15,13 @@ use super::format::{Amounts, Funds, Start, StreamEvent};
 use super::protocol::{
     FlowMsg, Outcome, Read, SentCommand, SentSignal, WorkflowError, WorkflowStatus,
 };
+use crate::IdempotencyKey;
 use crate::codec::{Name, decode, encode, encode_readable, unique_id};
-use crate::idempotency::{IdempotencyKey, RequestId};
 use crate::inbox::{Asker, Question, SignalOutcome, WorkflowInfo};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::request;
 use crate::runtime::label;
+use mobula_keyed::answers::RequestId;
 
 /// A handle of one workflow, from [`DurableNode::workflow`](crate::DurableNode::workflow).
 ///

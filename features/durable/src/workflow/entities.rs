@@ -15,11 +15,11 @@ use super::format::{Command, Operation, Signal, Start, StepError, StepResult};
 use super::settlement::Check;
 use super::step::{Attempt, Step};
 use super::step_run::StepRun;
+use crate::IdempotencyKey;
 use crate::codec::{Name, encode, encode_readable, encode_result, encode_unbounded, readable};
 use crate::entity::input::Request;
 use crate::entity::{Entity, Tx, answers};
 use crate::error::Result;
-use crate::idempotency::IdempotencyKey;
 use crate::journal::Outgoing;
 use crate::{EntityError, EntityRef};
 

@@ -251,7 +251,7 @@ impl<M: Protocol> Activations<M> {
     }
 
     /// Calls `change` with the inbox of a key (KT-1). Returns `None` if the node is stopping.
-    fn with_inbox<R>(
+    pub(super) fn with_inbox<R>(
         self: &Arc<Self>,
         key: &str,
         change: impl FnOnce(&Inbox<M>) -> R,
@@ -317,6 +317,8 @@ impl<M: Protocol> Activations<M> {
         // A leaving key stays listed until its messages have been passed on, because the next owner
         // waits for as long as it is listed.
         if inbox.is_leaving() {
+            // The next owner looks for stored work itself.
+            inbox.take_wake();
             let has_work = inbox.has_work();
             if !has_work {
                 table.forget_leaver(inbox);
@@ -348,7 +350,11 @@ impl<M: Protocol> Activations<M> {
     ) {
         // Without a pause, two nodes with different views would pass messages back and forth.
         sleep(VIEW_INTERVAL).await;
-        if self.runs_here(inbox) || activate.pass_on(inbox).await {
+        if self.runs_here(inbox) {
+            return;
+        }
+        inbox.reject_calls_once(&Why::Moving, |_| true);
+        if activate.pass_on(inbox).await {
             return;
         }
         // The messages go one by one, and the groups cannot go with them. The key may return to

@@ -7,26 +7,50 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use mobula_actors::carrier::BoxFuture;
-use mobula_actors::id::NodeId;
-use mobula_actors::{Actor, Context, Engine, Exit, Fault, Inlet, Protocol, SpawnError, Why, wire};
+use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::{
+    Actor, ActorRef, Context, Engine, Exit, Fault, Inlet, Protocol, SpawnError, Why, wire,
+};
 use mobula_node::NodeBuilder;
 use mobula_node::extension::{self, Prepare};
-use mobula_node::keys::{check_key, gateway_id, offer};
+use mobula_node::keys::{call_once_gateway, check_key, gateway_id, offer};
 
+use super::Inbox;
 use super::activations::Activations;
 use super::reference::Addressed;
+use crate::once::{Request, Waiting};
 
 /// The capacity from which other nodes derive how many messages they may have on their way.
 const CAPACITY: usize = 65_536;
 
 /// Makes a node a host of the kind of `activations`.
 pub fn host<M: Protocol>(builder: NodeBuilder, activations: &Arc<Activations<M>>) -> NodeBuilder {
-    extension::prepare(offer(builder, activations.label()), Gateway(activations.clone()))
+    extension::prepare(offer(builder, activations.label()), Gateways(activations.clone(), None))
 }
+
+/// Like [`host`], with a second address for the requests of `call_once`.
+pub(crate) fn host_with_call_once<M: Protocol>(
+    builder: NodeBuilder,
+    activations: &Arc<Activations<M>>,
+) -> NodeBuilder {
+    let export: ExportMore<M> = |engine, id, actor, activations| {
+        engine.export_inlet(call_once_gateway(id), actor, OnceGateway(activations));
+    };
+    // The table of rights could not see a message of Mobula's own inside a request.
+    let gateways = Gateways(activations.clone(), M::LISTED_AS.is_none().then_some(export));
+    extension::prepare(offer(builder, activations.label()), gateways)
+}
+
+/// Only the kinds that have the second address are compiled with it.
+type ExportMore<M> = fn(&Engine, ActorId, &ActorRef<Infallible>, Arc<Activations<M>>);
+
+struct Gateways<M>(Arc<Activations<M>>, Option<ExportMore<M>>);
 
 struct Gateway<M>(Arc<Activations<M>>);
 
-impl<M: Protocol> Prepare for Gateway<M> {
+struct OnceGateway<M>(Arc<Activations<M>>);
+
+impl<M: Protocol> Prepare for Gateways<M> {
     fn prepare<'a>(
         &'a self,
         engine: &'a Engine,
@@ -38,8 +62,9 @@ impl<M: Protocol> Prepare for Gateway<M> {
                 return Err(SpawnError::Refused(format!("{} was added twice", self.0.label())));
             }
             self.0.report_to(engine);
-            let actor = engine.spawn(Self::spec(self.0.clone()).mailbox(CAPACITY)).await?;
-            engine.export_inlet(id, &actor, Self(self.0.clone()));
+            let actor = engine.spawn(Gateway::spec(self.0.clone()).mailbox(CAPACITY)).await?;
+            engine.export_inlet(id, &actor, Gateway(self.0.clone()));
+            self.1.inspect(|export| export(engine, id, &actor, self.0.clone()));
             Ok(())
         })
     }
@@ -49,16 +74,33 @@ impl<M: Protocol> Inlet for Gateway<M> {
     type Msg = Addressed<M>;
 
     fn take(&self, from: NodeId, addressed: Addressed<M>, deadline: Option<Instant>) {
-        let Addressed { backup, key, message } = addressed;
+        if let Some((key, message)) = self.0.admit(addressed) {
+            self.0.push_from(from, &key, message, deadline);
+        }
+    }
+}
+
+impl<M: Protocol> Inlet for OnceGateway<M> {
+    type Msg = Addressed<Request<M>>;
+
+    fn take(&self, _: NodeId, addressed: Self::Msg, deadline: Option<Instant>) {
+        if let (Some((key, request)), Some(deadline)) = (self.0.admit(addressed), deadline) {
+            let push = |inbox: &Inbox<M>| inbox.push_call_once(Waiting { request, deadline });
+            wire::discarding(|| Why::Unreachable, || self.0.with_inbox(&key, push));
+        }
+    }
+}
+
+impl<M> Activations<M> {
+    fn admit<T>(&self, Addressed { backup, key, message }: Addressed<T>) -> Option<(String, T)> {
         if let Some(host) = backup {
-            self.0.mentions.note(host);
+            self.mentions.note(host);
         }
-        match check_key(&key) {
-            Ok(()) => self.0.push_from(from, &key, message, deadline),
-            Err(_) => {
-                wire::discarding(|| Why::Incompatible("invalid key".into()), || drop(message))
-            }
+        if check_key(&key).is_err() {
+            wire::discarding(|| Why::Incompatible("invalid key".into()), || drop(message));
+            return None;
         }
+        Some((key, message))
     }
 }
 
@@ -80,7 +122,7 @@ impl<M: Protocol> Actor for Gateway<M> {
     }
 }
 
-impl<M> std::fmt::Debug for Gateway<M> {
+impl<M> std::fmt::Debug for Gateways<M> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Gateway").field(&self.0).finish()
     }

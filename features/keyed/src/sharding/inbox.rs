@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Shard;
+use super::calls_once::CallsOnce;
 use crate::limits::WAITING_MAX;
 
 /// The number of messages in the mailbox of a keyed actor. Further ones stay in the inbox, which has the limit.
@@ -44,8 +45,8 @@ pub struct Inbox<M> {
     pub(crate) hash: u64,
     pub(crate) shard: Shard,
     kind: Arc<HostedKind>,
-    state: Mutex<InboxState<M>>,
-    changed: Notify,
+    pub(super) state: Mutex<InboxState<M>>,
+    pub(super) changed: Notify,
 }
 
 /// What all inboxes of a kind have in common.
@@ -75,8 +76,14 @@ pub(crate) struct Backlog<M> {
     pub(crate) groups: Vec<String>,
 }
 
-struct InboxState<M> {
+/// Keeps the messages of an inbox from going on to its actor.
+pub(crate) struct Pause<'a, M>(&'a Inbox<M>);
+
+pub(super) struct InboxState<M> {
     waiting: Backlog<M>,
+    pub(super) calls_once: CallsOnce<M>,
+    /// The number of [`Pause`]s.
+    pauses: u8,
     /// The running actor of the key, into whose mailbox the messages go on.
     actor: Option<(ActorRef<M>, Arc<dyn Control>)>,
     /// Whether the activation should look for work that was stored elsewhere.
@@ -127,14 +134,22 @@ impl<M> Inbox<M> {
     pub(crate) fn reject_all(&self, why: &Why) {
         let messages = std::mem::take(&mut self.state.lock().waiting.messages);
         self.refuse(messages, why);
+        self.reject_calls_once(why, |_| true);
     }
 
     /// Refuses the waiting calls, and returns the number of casts, which stay.
     pub(crate) fn reject_calls(&self, why: &Why) -> usize {
+        self.reject_calls_if(why, |_| true)
+    }
+
+    /// Refuses the calls whose deadlines are `chosen`, and returns the number of messages that stay.
+    pub(crate) fn reject_calls_if(&self, why: &Why, chosen: impl Fn(Instant) -> bool) -> usize {
+        self.reject_calls_once(why, &chosen);
+        let is_chosen = |queued: &Queued<M>| queued.deadline.is_some_and(&chosen);
         let mut state = self.state.lock();
         let (messages, mut calls) = (&mut state.waiting.messages, VecDeque::new());
-        if messages.iter().any(Queued::is_call) {
-            (calls, *messages) = std::mem::take(messages).into_iter().partition(Queued::is_call);
+        if messages.iter().any(is_chosen) {
+            (calls, *messages) = std::mem::take(messages).into_iter().partition(is_chosen);
         }
         let casts = messages.len();
         drop(state);
@@ -155,6 +170,8 @@ impl<M> Inbox<M> {
     pub(super) fn new(kind: Arc<HostedKind>, key: &str) -> Self {
         let state = Mutex::new(InboxState {
             waiting: Backlog::default(),
+            calls_once: CallsOnce::default(),
+            pauses: 0,
             actor: None,
             woken: false,
             evicted: false,
@@ -188,7 +205,7 @@ impl<M> Inbox<M> {
         self.kind.report_lost(&self.key, why, messages);
     }
 
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.state.lock().woken = true;
         self.changed.notify_one();
     }
@@ -198,13 +215,23 @@ impl<M> Inbox<M> {
         self.changed.notify_one();
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.state.lock().waiting.messages.len()
     }
 
     pub(crate) fn has_work(&self) -> bool {
         let state = self.state.lock();
-        state.woken || !state.waiting.is_empty()
+        state.woken || !state.waiting.is_empty() || !state.calls_once.waiting.is_empty()
+    }
+
+    /// Whether it has messages or groups.
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.state.lock().waiting.is_empty()
+    }
+
+    pub(crate) fn pause(&self) -> Pause<'_, M> {
+        self.state.lock().pauses += 1;
+        Pause(self)
     }
 }
 
@@ -266,8 +293,11 @@ impl<M: Send + 'static> Inbox<M> {
 }
 
 impl<M: Send + 'static> InboxState<M> {
-    /// Returns whether messages are left.
+    /// Returns whether messages are left, unless they have to wait anyway.
     fn feed(&mut self) -> bool {
+        if self.pauses > 0 {
+            return false;
+        }
         if !self.evicted || self.stays {
             self.feed_up_to(FED_MESSAGES);
         }
@@ -308,7 +338,7 @@ impl<M> Inbox<M> {
     }
 
     /// Has an actor started for the key, unless one is running.
-    pub(super) fn rouse(&self) {
+    pub(crate) fn rouse(&self) {
         let mut state = self.state.lock();
         if state.actor.is_none() && state.waiting.groups.is_empty() {
             // Unlike a wake-up, a group waits in the inbox until a run begins. None has an empty name.
@@ -398,6 +428,13 @@ impl HostedKind {
 impl<M> fmt::Debug for Inbox<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Inbox({:?})", self.key)
+    }
+}
+
+impl<M> Drop for Pause<'_, M> {
+    fn drop(&mut self) {
+        self.0.state.lock().pauses -= 1;
+        self.0.changed.notify_one();
     }
 }
 

@@ -7,6 +7,7 @@
 //! use. While views differ, two nodes can activate the same key, so the layer above needs a fence.
 
 mod activations;
+mod calls_once;
 mod gateway;
 mod inbox;
 mod leaving;
@@ -15,7 +16,9 @@ mod reference;
 
 pub use activations::{Activate, Activations};
 pub use gateway::host;
+pub(crate) use gateway::host_with_call_once;
 pub(crate) use inbox::{Backlog, Place, Queued};
 pub use inbox::{Event, Inbox};
 pub use mobula_node::keys::{Directory, Shard, View, check_key, may_host, shard_of};
+pub(crate) use reference::Addressed;
 pub use reference::reference;

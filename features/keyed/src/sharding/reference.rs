@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// A message with its key, as a [`KeyCarrier`] encodes it.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Addressed<M> {
+pub(crate) struct Addressed<M> {
     /// The backup of the shard in the sender's view: its previous owner, if the receiver is new.
     pub(super) backup: Option<NodeId>,
     pub(super) key: String,

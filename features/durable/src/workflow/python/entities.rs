@@ -14,11 +14,11 @@ use serde_bytes::ByteBuf;
 
 use super::protocol::{Effect, Handled, Invocation, Raised};
 use super::workers::Workers;
+use crate::IdempotencyKey;
 use crate::codec::{Name, encode};
 use crate::entity::input::{EntityError, Input, Request};
 use crate::entity::{Entity, Tx};
 use crate::error::Result;
-use crate::idempotency::IdempotencyKey;
 use crate::journal::Outgoing;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::request::{self, Repeat};

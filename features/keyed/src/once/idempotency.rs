@@ -3,11 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 /// A key that a client chooses for one request, and sends again with each repeat of it. It has 1 to 255
-/// bytes and no NUL, and has to be unique only within one entity or workflow.
+/// bytes and no NUL, and has to be unique only within one keyed actor, entity or workflow.
 ///
 /// # Examples
 /// ```
-/// use mobula_durable::IdempotencyKey;
+/// use mobula_keyed::IdempotencyKey;
 ///
 /// let key = IdempotencyKey::from("payment-7");
 /// // The message may differ between repeats, as long as the body that it is made from does not.
@@ -20,16 +20,18 @@ pub struct IdempotencyKey {
 }
 
 /// A key together with a hash of its request.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct RequestId {
-    pub(crate) key: String,
-    pub(crate) fingerprint: String,
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RequestId {
+    /// The idempotency key.
+    pub key: String,
+    /// The hash.
+    pub fingerprint: String,
     /// For a call from Python, a hash of nothing but the values of its arguments.
     #[serde(default)]
-    pub(crate) identity: Option<String>,
+    pub identity: Option<String>,
     /// The fingerprints that earlier releases gave to the same call.
     #[serde(default)]
-    pub(crate) earlier: Vec<String>,
+    pub earlier: Vec<String>,
 }
 
 impl IdempotencyKey {
@@ -40,18 +42,20 @@ impl IdempotencyKey {
         Self { content: Some(blake3::hash(content.as_ref())), ..self }
     }
 
-    pub(crate) fn identify(self, message: &[u8]) -> Result<RequestId, String> {
+    #[doc(hidden)]
+    pub fn identify(self, message: &[u8]) -> Result<RequestId, String> {
         if self.key.is_empty() {
             return Err("the idempotency key is empty".into());
         }
-        mobula_keyed::sharding::check_key(&self.key)
-            .map_err(|why| format!("for idempotency, {why}"))?;
+        crate::sharding::check_key(&self.key).map_err(|why| format!("for idempotency, {why}"))?;
         let hash = self.content.unwrap_or_else(|| blake3::hash(message));
         Ok(RequestId { key: self.key, fingerprint: text_of(hash), identity: None, earlier: vec![] })
     }
 }
 
-pub(crate) fn text_of(hash: blake3::Hash) -> String {
+/// Returns a hash as a fingerprint.
+#[must_use]
+pub fn text_of(hash: blake3::Hash) -> String {
     format!("{:.32}", hash.to_hex().as_str())
 }
 
