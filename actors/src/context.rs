@@ -6,6 +6,7 @@ pub(crate) mod fill;
 mod monitors;
 pub(crate) mod pipe;
 pub(crate) mod port;
+mod provided;
 pub(crate) mod receipts;
 pub(crate) mod relations;
 mod stand_in;

@@ -46,6 +46,8 @@ mod places;
 mod process;
 #[cfg(feature = "process")]
 mod processes;
+#[cfg(feature = "keyed")]
+mod provided;
 mod puppet;
 #[cfg(feature = "process")]
 mod python;

@@ -3,6 +3,7 @@
 mod peer_to_peer;
 pub(crate) mod rehearsal;
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -61,6 +62,7 @@ pub struct NodeBuilder {
     revocations_file: Option<PathBuf>,
     pub(crate) kinds: Vec<Hosted>,
     pub(crate) programs: Programs,
+    provided: Vec<Arc<dyn Any + Send + Sync>>,
     labels: Vec<String>,
     /// The labels of the kinds whose keys this node hosts.
     pub(crate) key_labels: Vec<String>,
@@ -191,6 +193,27 @@ impl NodeBuilder {
         self
     }
 
+    /// Gives every actor on this node a value, such as a pool of connections or a setting, which it gets by its type
+    /// from [`Context::provided`](mobula_actors::Context::provided). The value is there before the first actor starts,
+    /// and is never stored or sent. It replaces an earlier value of the same type.
+    ///
+    /// # Examples
+    /// ```
+    /// # use mobula_actors::{Actor, Context, Fault};
+    /// # use mobula_node::Node;
+    /// struct Tax { percent: u64 }
+    ///
+    /// let builder = Node::builder().provide(Tax { percent: 19 });
+    ///
+    /// fn with_tax(net: u64, ctx: &Context<impl Actor>) -> Result<u64, Fault> {
+    ///     Ok(net + net * ctx.provided::<Tax>()?.percent / 100)
+    /// }
+    /// ```
+    pub fn provide<T: Send + Sync + 'static>(mut self, value: T) -> Self {
+        self.provided.push(Arc::new(value));
+        self
+    }
+
     /// Adds a label, which demands can require, prefer or exclude.
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.labels.push(label.into());
@@ -297,6 +320,7 @@ impl NodeBuilder {
         let system =
             runtime.handle().map_or_else(|| engine.clone(), |handle| engine.beside(handle));
         self.programs.attach(&engine);
+        engine.provide(std::mem::take(&mut self.provided));
         let cluster = Cluster::new(self.foundation(id, &engine, &system, seeds)?);
         cluster.receive()?;
         for preparation in &self.preparations {
