@@ -270,7 +270,7 @@ mod manual {
     struct Placement;
     #[doc = include_str!("../docs/guides/actors/reservations.md")]
     struct Reservations;
-    #[cfg(feature = "keyed")]
+    #[cfg(feature = "durable")]
     #[doc = include_str!("../docs/guides/actors/keyed.md")]
     struct Keyed;
     #[cfg(all(feature = "keyed", feature = "websockets"))]
