@@ -6,6 +6,8 @@
 //! cluster, three reports are enough. If a peer repeats it after the others had time to confirm, that
 //! peer is declared dead instead, because its decision cannot be withdrawn.
 //!
+//! Visitors have no vote in this, unless they are all that the node is connected to.
+//!
 //! Until this is settled, errors of the smaller side of a partition must not spread (see `hearsay`).
 //! So a node that a larger side has declared dead does not send its table. This applies for a limited
 //! time, so that a lying peer cannot suppress real deaths for long.
@@ -42,6 +44,8 @@ pub(super) struct DeathReport {
     compared: Time,
     /// Whether its side has retired this node.
     has_retired: bool,
+    /// Whether it has reported a side of no members, as visitors do.
+    is_weightless: bool,
 }
 
 impl DeathReport {
@@ -69,7 +73,7 @@ impl<P: Peer> Swim<P> {
         out: &mut Vec<Output<P>>,
     ) {
         if self.is_end_of_mine(&update) {
-            return self.declared_dead(now, from, (update.boot, 0), out);
+            return self.declared_dead(now, from, (update.boot, None), out);
         }
         if self.doubts(now, from, &update) {
             return self.verify(now, update.key, out);
@@ -93,7 +97,7 @@ impl<P: Peer> Swim<P> {
         &mut self,
         now: Time,
         from: P,
-        (boot, alive): (u64, u32),
+        (boot, alive): (u64, Option<u32>),
         out: &mut Vec<Output<P>>,
     ) {
         if boot < self.boot {
@@ -128,8 +132,8 @@ impl<P: Peer> Swim<P> {
         }
     }
 
-    /// Stores the report of a connected peer whose side has `theirs` members.
-    fn note_report(&mut self, now: Time, from: P, theirs: u32) -> Option<DeathReport> {
+    /// Stores the report of a connected peer whose side has `alive` members, if it has said so.
+    fn note_report(&mut self, now: Time, from: P, alive: Option<u32>) -> Option<DeathReport> {
         let boot = self.connections.get(&from)?.boot;
         let first = DeathReport {
             boot,
@@ -138,10 +142,14 @@ impl<P: Peer> Swim<P> {
             is_larger: false,
             compared: now,
             has_retired: false,
+            is_weightless: false,
         };
         if !self.is_accused_by(now, from) {
             self.death_reports.insert(from, first);
         }
+        // Nodes of 0.5.0 count visitors. Such a visitor may only second a resident, which would never give in.
+        let has_weight = !self.is_visitor(from) || self.is_outweighed_by_resident(now);
+        let theirs = alive.filter(|_| has_weight).unwrap_or(0);
         let is_larger = (theirs, self.me) > (self.side_against(now, from), from);
         let report = self.death_reports.get_mut(&from)?;
         if report.is_larger != is_larger {
@@ -149,7 +157,30 @@ impl<P: Peer> Swim<P> {
         }
         report.said = now;
         report.has_retired = theirs >= RETIREMENT_WEIGHT;
+        report.is_weightless |= alive == Some(0);
         Some(*report)
+    }
+
+    fn is_outweighed_by_resident(&self, now: Time) -> bool {
+        self.death_reports.iter().any(|(peer, report)| {
+            let is_current = report.is_settled() && self.is_accused_by(now, *peer);
+            report.is_larger && is_current && self.seems_resident(*peer)
+        })
+    }
+
+    /// A visitor that has joined the other side sends this node no record, so only its report shows what it is.
+    fn seems_resident(&self, peer: P) -> bool {
+        !self.is_visitor(peer) && self.death_reports.get(&peer).is_none_or(|it| !it.is_weightless)
+    }
+
+    /// The connected residents. Without any, the visitors that this node has met tell it that it was paused.
+    fn voting_connections(&self) -> Vec<P> {
+        let connected = self.connections.keys().copied();
+        let residents = Vec::from_iter(connected.clone().filter(|peer| self.seems_resident(*peer)));
+        if residents.is_empty() {
+            return connected.filter(|peer| self.is_visitor(*peer)).collect();
+        }
+        residents
     }
 
     /// Whether this connected peer has recently reported the death of this node.
@@ -170,11 +201,12 @@ impl<P: Peer> Swim<P> {
 
     /// Whether there are enough current reports.
     fn is_over(&mut self, now: Time) -> bool {
-        let connections = &self.connections;
-        self.death_reports.retain(|peer, _| connections.contains_key(peer));
+        self.death_reports.retain(|peer, _| self.connections.contains_key(peer));
+        let connections = self.voting_connections();
         // Reports of a smaller side that is dead to this node do not count.
         let reports = self.death_reports.iter().filter(|(peer, report)| {
-            self.is_accused_by(now, **peer) && (report.is_larger || !self.considers_dead(**peer))
+            let has_vote = connections.contains(peer) && !self.considers_dead(**peer);
+            self.is_accused_by(now, **peer) && (report.is_larger || has_vote)
         });
         let majority = connections.len() / 2 + 1;
         if self.is_large() {

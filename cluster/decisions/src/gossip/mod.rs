@@ -281,7 +281,7 @@ impl<P: Peer> Gossip<P> {
             return;
         };
         if let Body::Fenced { boot, alive } = body {
-            return self.swim.declared_dead(now, from, (boot, alive), out);
+            return self.swim.declared_dead(now, from, (boot, Some(alive)), out);
         }
         if !self.swim.record_contact(now, from, out) {
             return;

@@ -34,7 +34,7 @@ pub(super) struct Reach<P> {
     /// How long the clock has been halted since then.
     halted: Duration,
     kept_until: Time,
-    /// The size of the cluster at the start.
+    /// The number of living residents at the start.
     living: usize,
     asked: usize,
     silent: BTreeSet<P>,
@@ -90,13 +90,13 @@ impl<P: Peer> Swim<P> {
         })
     }
 
-    /// The number of members on this side of a partition. The table alone would overstate a minority,
+    /// The number of residents on this side of a partition. The table alone would overstate a minority,
     /// since only neighbours are declared dead.
     pub(super) fn estimated_side(&self) -> u32 {
         let minority = self.reach.as_ref().filter(|reach| reach.is_minority());
         let estimate =
             minority.map_or(u32::MAX, |reach| (reach.living as f64 * reach.share()) as u32);
-        estimate.min(self.living_count() as u32)
+        estimate.min(self.resident_count() as u32)
     }
 
     /// Whether this node keeps its view from `peer` for now. A new connection may mean that the
@@ -111,7 +111,7 @@ impl<P: Peer> Swim<P> {
 
     fn contact_random_members(&mut self, now: Time, out: &mut Vec<Output<P>>) {
         let living = self.table.lives_in(&self.table.whole()).map(|(key, _)| key);
-        let others = living.filter(|key| *key != self.me).collect();
+        let others = living.filter(|key| *key != self.me && !self.is_visitor(*key)).collect();
         let mut silent = BTreeSet::new();
         for key in self.sample(others, SAMPLE_SIZE) {
             if self.is_connected(key) {
@@ -122,7 +122,7 @@ impl<P: Peer> Swim<P> {
             }
             silent.insert(key);
         }
-        let (living, asked) = (self.living_count(), silent.len());
+        let (living, asked) = (self.resident_count(), silent.len());
         let (halted, kept_until) = (Duration::ZERO, now.after(KEPT));
         self.reach = Some(Reach { started: now, halted, kept_until, living, asked, silent });
     }

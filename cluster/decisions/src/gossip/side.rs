@@ -74,17 +74,18 @@ impl<P: Peer> Swim<P> {
         self.count_side(now).min(at_verdict.unwrap_or(u32::MAX))
     }
 
-    /// Whether at least half of the members that are not retired are dead.
+    /// Whether at least half of the residents that are not retired are dead.
     pub(super) fn lacks_majority(&self) -> bool {
-        let dead = self.table.iter().filter(|(_, member)| member.state == State::Dead).count();
-        dead.saturating_sub(self.side.retired.len()) >= self.resident_count()
+        let dead = self.table.iter().filter(|(_, member)| member.state == State::Dead);
+        let counts = |key: P| !self.is_visitor(key) && !self.side.retired.contains(&key);
+        dead.filter(|(key, _)| counts(*key)).count() >= self.resident_count()
     }
 
     pub(super) fn is_visitor(&self, key: P) -> bool {
         self.side.visitors.contains(&key)
     }
 
-    fn resident_count(&self) -> usize {
+    pub(super) fn resident_count(&self) -> usize {
         let lives = |key: &&P| self.table.get(**key).is_some_and(|it| !it.state.is_gone());
         self.living_count() - self.side.visitors.iter().filter(lives).count()
     }

@@ -240,6 +240,87 @@ fn the_weaker_side_of_a_partition_is_no_accuser() {
     assert_eq!(frame(&mut gossip, 3, 2, Vec::new(), fenced()), [], "one of two");
 }
 
+/// Node 1 with the given residents and visitors, of which it has declared the `dead` ones dead.
+fn node_among(residents: &[u32], visitors: &[u32], dead: &[u32]) -> Gossip<u32> {
+    let mut gossip = Gossip::new(1, BOOT, 1, Config::default());
+    for &key in residents.iter().chain(visitors) {
+        step(&mut gossip, 0, Input::Connected { key, boot: BOOT, address: key.to_string() });
+    }
+    visitors.iter().for_each(|key| gossip.note_visitor(*key));
+    dead.iter().for_each(|key| gossip.swim.end_life(*key, BOOT, State::Dead, &mut Vec::new()));
+    gossip
+}
+
+/// Whether node 1 ends if these peers keep reporting its death, each with the size of its side.
+/// Its other peers answer.
+fn steps_down(mut gossip: Gossip<u32>, reports: &[(u32, u32)]) -> bool {
+    let mut out = Vec::new();
+    for at_ms in (20_000..28_000).step_by(500) {
+        for &(from, alive) in reports {
+            gossip.swim.connections.values_mut().for_each(|it| it.answer_due = None);
+            let bytes =
+                Frame::<u32> { updates: Vec::new(), body: Body::Fenced { boot: BOOT, alive } };
+            gossip.frame(Time(at_ms * 1_000), from, &bytes.encode(), &mut out);
+        }
+    }
+    out.contains(&Output::Event(Event::SelfDeclaredDead { boot: BOOT }))
+}
+
+// G-5: visitors of 0.5.0 count themselves.
+#[test]
+fn the_size_that_visitors_report_counts_only_if_a_resident_reports_a_larger_side_too() {
+    let gossip = || node_among(&[2, 3], &[4, 5], &[3, 4, 5]);
+    assert!(!steps_down(gossip(), &[(3, 1), (4, 3), (5, 3)]));
+    assert!(!steps_down(node_among(&[], &[4, 5], &[4, 5]), &[(4, 3), (5, 3)]));
+    // A resident of 0.5.0 counts them too, and would never give in.
+    assert!(steps_down(gossip(), &[(3, 3), (4, 3), (5, 3)]));
+}
+
+// G-5: their records never arrive, since they consider this node dead.
+#[test]
+fn visitors_that_have_joined_the_other_side_end_nobody() {
+    assert!(!steps_down(node_among(&[2, 4, 5], &[], &[]), &[(4, 0), (5, 0)]));
+    assert!(!steps_down(node_among(&[4, 5], &[], &[]), &[(4, 0), (5, 0)]));
+}
+
+// G-5
+#[test]
+fn visitors_neither_outvote_residents_nor_keep_them_from_a_majority() {
+    let gossip = || node_among(&[2], &[4, 5], &[]);
+    assert!(!steps_down(gossip(), &[(4, 0), (5, 0)]));
+    assert!(steps_down(gossip(), &[(2, 1)]));
+}
+
+// G-5
+#[test]
+fn a_paused_node_that_has_only_visitors_believes_them() {
+    assert!(steps_down(node_among(&[], &[4], &[]), &[(4, 0)]));
+    let mut visitor = node_among(&[], &[4], &[]);
+    visitor.note_visitor(1);
+    assert!(steps_down(visitor, &[(4, 0)]));
+}
+
+// G-5
+#[test]
+fn of_two_visitors_that_have_declared_each_other_dead_the_one_with_the_larger_key_ends() {
+    for (other, ends) in [(0, true), (2, false)] {
+        let mut visitor = node_among(&[], &[other], &[other]);
+        visitor.note_visitor(1);
+        assert_eq!(steps_down(visitor, &[(other, 0)]), ends, "{other}");
+    }
+}
+
+#[test]
+fn visitors_do_not_count_for_an_estimated_side() {
+    assert_eq!(node_among(&[2], &[4, 5], &[]).swim.estimated_side(), 2);
+}
+
+#[test]
+fn dead_visitors_do_not_count_against_the_majority() {
+    assert!(!node_among(&[2, 3], &[4, 5], &[3, 4, 5]).swim.lacks_majority());
+    assert!(node_among(&[2, 3], &[4, 5], &[2, 3]).swim.lacks_majority());
+}
+
 // G-5: as long as it hears the life that a new node's table holds dead.
 #[test]
 fn verdict_that_comes_with_a_table_gives_way_to_what_is_heard() {
