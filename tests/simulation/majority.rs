@@ -163,6 +163,27 @@ fn a_visitor_counts_neither_for_itself_nor_for_a_node_that_joins_after_its_death
     });
 }
 
+/// QU-1.
+#[test]
+fn a_script_that_has_just_connected_neither_gives_a_majority_nor_takes_it() {
+    Simulation::new().seeds(0..8).repeat_first(0).run(async |cluster| {
+        let has_majority = cluster.seed() % 2 == 0;
+        let host = cluster.add(&plain()).await;
+        if !has_majority {
+            kill(cluster, &[cluster.add(&plain()).await]).await;
+        }
+        let mut changes = host.member_changes();
+        let check = async {
+            changes.next().await;
+            mobula::extension::reaches_majority(&host).await
+        };
+        let script = cluster.member().visitor().join(host.addresses());
+        let (script, is_reached) = tokio::join!(script.start(), check);
+        script.unwrap();
+        assert_eq!(is_reached, has_majority);
+    });
+}
+
 /// KJ-1, KJ-2.
 #[test]
 fn hosts_without_a_majority_are_not_ready_and_keep_every_key_through_a_deploy() {

@@ -14,7 +14,7 @@ use mobula_actors::id::NodeId;
 use mobula_decisions::gossip::State;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::Node;
 use crate::members::membership::{Driven, Membership};
@@ -152,20 +152,39 @@ impl Peers {
         }
         let Majority { reachable: seen, counted: known, .. } = self.membership.majority();
         // Behind the seeds of a node that has not joined, there may be any number of others.
-        let known = if self.membership.has_joined() { known } else { known.max(2 * seen) };
+        let mut known = if self.membership.has_joined() { known } else { known.max(2 * seen) };
         if 2 * seen <= known {
             return Err(Minority { seen, known });
         }
         let others = self.other_residents().into_iter();
-        let mut answers: FuturesUnordered<_> = others.map(|node| self.is_there(node)).collect();
+        let mut answers: FuturesUnordered<_> = others
+            .map(|node| async move { (node, self.answers_as_resident(node).await) })
+            .collect();
         let mut seen = usize::from(answers.is_empty() || !self.membership.is_visitor(self.id));
         while 2 * seen <= known {
             match answers.next().await {
-                Some(is_there) => seen += usize::from(is_there),
+                Some((_, true)) => seen += 1,
+                Some((node, false)) if self.membership.is_visitor(node) => {
+                    // It was counted because its record had not arrived.
+                    if self.membership.is_alone() {
+                        break;
+                    }
+                    known = self.membership.majority().counted;
+                }
+                Some((_, false)) => {}
                 None => return Err(Minority { seen, known }),
             }
         }
         Ok(())
+    }
+
+    /// Waits for the record of a new member instead of refusing it, since not every caller tries again.
+    async fn answers_as_resident(&self, node: NodeId) -> bool {
+        let is_resident = || self.membership.is_known_resident(node);
+        let has_record = self.until(|| is_resident() || self.membership.is_visitor(node));
+        self.is_there(node).await
+            && timeout(ANSWER_WITHIN, has_record).await.is_ok()
+            && is_resident()
     }
 
     async fn is_there(&self, node: NodeId) -> bool {
