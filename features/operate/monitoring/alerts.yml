@@ -98,8 +98,13 @@ groups:
           severity: critical
         annotations:
           summary: "A node has died without stopping in the last 10 minutes; `mobula logs` has its last lines"
+      # A new node can report a loss before its first scrape, which `increase` alone would miss.
       - alert: MobulaTreeLostState
-        expr: sum by (job) (increase(mobula_tree_losses_total[10m])) > 0
+        expr: >-
+          sum by (job) (
+            increase(mobula_tree_losses_total[10m]) > 0
+            or (mobula_tree_losses_total > 0 unless last_over_time(mobula_tree_losses_total[1h] offset 10m))
+          )
         labels:
           severity: critical
         annotations:

@@ -78,6 +78,21 @@ tests:
       - {alertname: MobulaTreeLostState, eval_time: 35m}
   - interval: 1m
     input_series:
+      - series: 'mobula_tree_losses_total{job="shop"}'
+        values: _x15 1x25
+      - series: 'mobula_tree_losses_total{job="healthy"}'
+        values: _x15 0x25
+    alert_rule_test:
+      - {alertname: MobulaTreeLostState, eval_time: 14m}
+      - alertname: MobulaTreeLostState
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: critical}
+            exp_annotations:
+              summary: "A tree may have lost stored state in the last 10 minutes; the dashboard and the log name it"
+      - {alertname: MobulaTreeLostState, eval_time: 35m}
+  - interval: 1m
+    input_series:
       - series: 'mobula_dead_letters_total{job="shop", reason="ended"}'
         values: _x15 3x25
     alert_rule_test:
