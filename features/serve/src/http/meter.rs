@@ -74,7 +74,7 @@ impl RouteMeter {
             tracing::warn!(
                 target: "mobula::serve", service, route,
                 "a request has an Idempotency-Key, but a service stores no answers, so a repeat runs again: \
-                 use an entity, or declare the route idempotent if that does no harm"
+                 use a keyed actor or an entity, or declare the route idempotent if that does no harm"
             );
         });
     }

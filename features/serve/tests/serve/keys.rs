@@ -149,14 +149,19 @@ async fn a_repeated_request_to_an_entity_gets_the_stored_answer() {
 }
 
 #[tokio::test]
-async fn a_keyed_actor_answers_and_refuses_a_key_that_it_could_not_honour() {
+async fn a_repeated_request_to_a_keyed_actor_gets_the_stored_answer() {
     let (_node, _server, at) = start().await;
     expect(
         at,
         &[
             ("POST /pockets/left/coins", "5", 200, "5"),
-            ("POST /pockets/left/coins key=1", "5", 400, "stores no answers"),
-            ("GET /pockets/left", "", 200, r#"["left",5]"#),
+            ("POST /pockets/left/coins key=1", "2", 200, "7"),
+            ("POST /pockets/left/coins", "1", 200, "8"),
+            ("POST /pockets/left/coins key=1", "2", 200, "7"),
+            ("POST /pockets/left/coins key=1", "3", 422, "a different request"),
+            ("POST /pockets/left/coins key=", "3", 400, "Idempotency-Key"),
+            ("POST /pockets/right/coins key=1", "3", 200, "3"),
+            ("GET /pockets/left key=1", "", 200, r#"["left",8]"#),
             ("GET /pockets/torn", "", 503, "the tailor is away"),
             ("POST /pockets//coins", "5", 404, "is empty"),
         ],
@@ -209,7 +214,10 @@ async fn the_routes_are_described_with_their_keys() {
         parameters("/jars/{jar}/coins"),
         json!([["header", "Idempotency-Key"], ["path", "jar"]])
     );
-    assert_eq!(parameters("/pockets/{pocket}/coins"), json!([["path", "pocket"]]));
+    assert_eq!(
+        parameters("/pockets/{pocket}/coins"),
+        json!([["header", "Idempotency-Key"], ["path", "pocket"]])
+    );
     let status = &paths["/sums/{id}"]["get"]["responses"]["200"]["content"]["application/json"];
     assert_eq!(status["schema"]["properties"]["output"]["anyOf"][0]["type"], "integer");
 }

@@ -2,16 +2,14 @@
 
 use std::marker::PhantomData;
 
-use axum::http::StatusCode;
 use mobula_actors::{Reply, Wire};
-use mobula_durable::{Entity, EntityError, EntityRef};
+use mobula_durable::{Entity, EntityRef};
 use mobula_http::HttpError;
 use mobula_node::Node;
 
 use super::Prefix;
-use super::messages::{MessageRoutes, Target};
-use super::request::{IDEMPOTENCY_KEY, KeyRequest};
-use crate::error::RequestError;
+use super::messages::{MessageRoutes, Target, response_for};
+use super::request::KeyRequest;
 use crate::http::Http;
 
 /// The routes of entities of the type `E`, from [`Http::entity`].
@@ -63,8 +61,6 @@ impl Http {
 impl<E: Entity> Target for Entities<E> {
     type Msg = E::Msg;
 
-    const STORES_ANSWERS: bool = true;
-
     async fn call<T: Wire>(
         request: KeyRequest,
         only_reads: bool,
@@ -78,15 +74,5 @@ impl<E: Entity> Target for Entities<E> {
             Some(key) => entity.call_once(key, message).await.map_err(response_for),
             None => entity.call(message).await.map_err(response_for),
         }
-    }
-}
-
-pub(super) fn response_for(error: EntityError) -> HttpError {
-    let with = |status| HttpError::new(status, error.to_string());
-    match error {
-        EntityError::Call(error) => RequestError::from(error).into(),
-        EntityError::KeyReused => with(StatusCode::UNPROCESSABLE_ENTITY).field(IDEMPOTENCY_KEY),
-        EntityError::Invalid(_) => with(StatusCode::UNPROCESSABLE_ENTITY),
-        _ => with(StatusCode::INTERNAL_SERVER_ERROR),
     }
 }

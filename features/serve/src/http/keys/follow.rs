@@ -15,7 +15,8 @@ use mobula_durable::{Entity, EntityRef, EventId, Events};
 use mobula_http::{Endless, HttpError};
 use serde::Deserialize;
 
-use super::entities::{EntityRoutes, response_for};
+use super::entities::EntityRoutes;
+use super::messages::response_for;
 use super::request::{KeyRequest, bad_header};
 use crate::http::json::query;
 use crate::http::openapi::Operation;

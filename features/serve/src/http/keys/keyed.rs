@@ -4,12 +4,12 @@ use std::marker::PhantomData;
 
 use mobula_actors::{Kind, Reply, Wire};
 use mobula_http::HttpError;
-use mobula_keyed::KeyedNode;
+use mobula_keyed::{KeyedNode, call_once};
 use mobula_node::Node;
 
 use super::Prefix;
-use super::messages::{MessageRoutes, Target};
-use super::request::{IDEMPOTENCY_KEY, KeyRequest, bad_header};
+use super::messages::{MessageRoutes, Target, response_for};
+use super::request::KeyRequest;
 use crate::error::RequestError;
 use crate::http::Http;
 
@@ -22,7 +22,10 @@ pub struct KeyedActors<A>(PhantomData<A>);
 
 impl Http {
     /// Adds routes to the keyed actors of the kind `A`. The one parameter of `path`, as in `/carts/{cart}`,
-    /// is the key. A `POST` with an `Idempotency-Key` is refused, since only entities can honour it.
+    /// is the key.
+    ///
+    /// A `POST` with an `Idempotency-Key` takes effect once. Its answer is stored with the actor's state and
+    /// returned to each repeat, and a different request with the same key gets 422.
     ///
     /// # Panics
     /// Panics if the path has not exactly one parameter.
@@ -40,19 +43,16 @@ impl Http {
 impl<A: Kind<Args = String>> Target for KeyedActors<A> {
     type Msg = A::Msg;
 
-    const STORES_ANSWERS: bool = false;
-
     async fn call<T: Wire>(
         request: KeyRequest,
         only_reads: bool,
         message: impl FnOnce(Reply<T>) -> A::Msg + Send,
     ) -> Result<T, HttpError> {
-        if !only_reads && request.headers.contains_key(IDEMPOTENCY_KEY) {
-            let why =
-                "this route stores no answers, so a repeat would run again; leave the header out";
-            return Err(bad_header(IDEMPOTENCY_KEY, why));
+        let actor = request.node.keyed::<A>(&request.key);
+        if !only_reads && let Some(key) = request.idempotency_key()? {
+            let call = call_once(&actor, key, message).timeout(request.timeout);
+            return call.await.map_err(response_for);
         }
-        let call = request.node.keyed::<A>(&request.key).call(message).timeout(request.timeout);
-        Ok(call.await.map_err(RequestError::from)?)
+        Ok(actor.call(message).timeout(request.timeout).await.map_err(RequestError::from)?)
     }
 }

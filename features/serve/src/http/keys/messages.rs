@@ -4,13 +4,16 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use axum::http::StatusCode;
 use axum::routing::MethodFilter;
 use mobula_actors::{Protocol, Reply, Wire};
 use mobula_http::HttpError;
+use mobula_keyed::CallOnceError;
 use serde::de::DeserializeOwned;
 
 use super::Prefix;
 use super::request::{IDEMPOTENCY_KEY, KeyRequest};
+use crate::error::RequestError;
 use crate::http::json;
 use crate::http::openapi::Operation;
 use crate::http::routes::{respond, warn_if_result};
@@ -31,9 +34,6 @@ pub struct MessageRoutes<T> {
 pub trait Target: 'static {
     /// Its messages.
     type Msg: Protocol;
-
-    /// Whether it can tell a repeated request by its idempotency key.
-    const STORES_ANSWERS: bool;
 
     /// Makes a call, which may be repeated if it `only_reads`.
     fn call<T: Wire>(
@@ -103,10 +103,10 @@ impl<T: Target> MessageRoutes<T> {
         output: fn(Answer) -> Result<Out, HttpError>,
     ) -> Self {
         let (only_reads, input) = (method == MethodFilter::GET, schema_of::<In>());
-        let operation = match (only_reads, T::STORES_ANSWERS) {
-            (true, _) => Operation::query(&input),
-            (false, true) => Operation::json(input).parameter("header", IDEMPOTENCY_KEY),
-            (false, false) => Operation::json(input),
+        let operation = if only_reads {
+            Operation::query(&input)
+        } else {
+            Operation::json(input).parameter("header", IDEMPOTENCY_KEY)
         };
         let (operation, message) = (operation.answers(schema_of::<Out>()), Arc::new(message));
         Self::new(self.prefix.route(method, path, operation, move |request| {
@@ -127,5 +127,15 @@ impl<T: Target> MessageRoutes<T> {
 impl<T> fmt::Debug for MessageRoutes<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("MessageRoutes").field(&self.prefix.path).finish()
+    }
+}
+
+pub(super) fn response_for(error: CallOnceError) -> HttpError {
+    let with = |status| HttpError::new(status, error.to_string());
+    match error {
+        CallOnceError::Call(error) => RequestError::from(error).into(),
+        CallOnceError::KeyReused => with(StatusCode::UNPROCESSABLE_ENTITY).field(IDEMPOTENCY_KEY),
+        CallOnceError::Invalid(_) => with(StatusCode::UNPROCESSABLE_ENTITY),
+        _ => with(StatusCode::INTERNAL_SERVER_ERROR),
     }
 }

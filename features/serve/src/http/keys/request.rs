@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use bytes::Bytes;
 use mobula_actors::Why;
 use mobula_http::{HttpError, refuse_foreign_link};
+use mobula_keyed::IdempotencyKey;
 use mobula_node::keys::check_key;
 use mobula_node::{Node, WeakNode};
 
@@ -28,7 +29,6 @@ pub struct KeyRequest {
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
     /// The part of the path that follows the key.
-    #[cfg_attr(not(feature = "durable"), expect(dead_code, reason = "only fingerprints have it"))]
     route: Arc<str>,
 }
 
@@ -57,10 +57,7 @@ impl KeyRequest {
     }
 
     /// Returns the idempotency key, for which a repeat must have the same route and body.
-    #[cfg(feature = "durable")]
-    pub(super) fn idempotency_key(
-        &self,
-    ) -> Result<Option<mobula_durable::IdempotencyKey>, HttpError> {
+    pub(super) fn idempotency_key(&self) -> Result<Option<IdempotencyKey>, HttpError> {
         let mut values = self.headers.get_all(IDEMPOTENCY_KEY).into_iter();
         let Some(first) = values.next() else { return Ok(None) };
         let key = str::from_utf8(first.as_bytes()).ok();
@@ -70,7 +67,7 @@ impl KeyRequest {
         let invalid = "expected one key of 1 to 255 bytes in UTF-8";
         let key = key.ok_or_else(|| bad_header(IDEMPOTENCY_KEY, invalid))?;
         let content = [self.route.as_bytes(), &[0], &self.body].concat();
-        Ok(Some(mobula_durable::IdempotencyKey::from(key).for_content(content)))
+        Ok(Some(IdempotencyKey::from(key).for_content(content)))
     }
 }
 
