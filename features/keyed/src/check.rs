@@ -11,6 +11,7 @@ use mobula_actors::Kind;
 use mobula_actors::wire::{named, stored};
 use mobula_node::check::{Description, Effect, Finding};
 use parking_lot::Mutex;
+use serde_bytes::ByteBuf;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
@@ -26,7 +27,7 @@ const CONCURRENCY: usize = 32;
 struct WithoutOption(Mutex<BTreeSet<&'static str>>);
 
 /// What one key has stored: the names and values of its checkpoint, and the messages of its reminders.
-type Stored = (Option<Vec<u8>>, Vec<Vec<u8>>);
+type Stored = (Option<Vec<u8>>, Vec<ByteBuf>);
 
 /// Says where a program keeps the keys of a kind.
 pub(crate) fn describe(

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use mobula_actors::Engine;
+
 use super::comparison::{FINDINGS_MAX, Samples};
 use super::{Description, Effect, Finding, Outline, Part};
 
@@ -39,6 +41,21 @@ impl Description {
                 answers: Vec::new(),
             }));
         }
+    }
+
+    /// Returns the end of the search for [stored values](Self::stored_values). Only a running node that
+    /// describes itself to a new program has one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn search_deadline(&self) -> Option<Instant> {
+        self.searches_until
+    }
+
+    /// Returns the engine of this process. In a new program, extensions can share values through it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn engine(&self) -> &Engine {
+        &self.engine
     }
 
     pub(super) fn state_arguments(&mut self, subject: &str, variants: &[(&str, &[&str])]) {

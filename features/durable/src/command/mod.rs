@@ -131,8 +131,13 @@ enum JournalAction {
     Restore { file: PathBuf },
     /// Copy the journal to an empty one, for example in PostgreSQL. Stop all nodes first.
     Copy { target: OsString },
-    /// Delete all data of one entity or workflow. Running nodes notice that within a few seconds.
-    Erase { kind: String, id: String },
+    /// Delete all data of one entity, workflow or keyed actor. Running nodes notice that within a few seconds.
+    Erase {
+        /// Its kind. For a keyed actor, write keyed:KIND.
+        kind: String,
+        /// Its id or key.
+        id: String,
+    },
     /// Make a projection go through all entities again, while the nodes run.
     Rebuild { projection: String },
     /// Bring the tables to the format of this version. A starting node does so, too.
@@ -191,12 +196,7 @@ impl JournalArgs {
                 let (journal, target) = (journal.await?, self.source.options().open(target).await?);
                 format!("copied {} rows", journal.copy_to(&target).await?)
             }
-            Erase { kind, id } => {
-                if !journal.await?.erase(kind, id).await? {
-                    return Err(format!("the journal has no {id:?} of the kind {kind}").into());
-                }
-                format!("erased {id:?}")
-            }
+            Erase { kind, id } => erase(&journal.await?, kind, id).await?,
             Rebuild { projection } => {
                 journal.await?.rebuild(projection).await.map(|()| STORED.into())?
             }
@@ -209,6 +209,19 @@ impl JournalArgs {
             }
         })
     }
+}
+
+async fn erase(journal: &Journal, kind: &str, id: &str) -> Result<String> {
+    if journal.erase(kind, id).await? {
+        return Ok(format!("erased {id:?}"));
+    }
+    let keyed = format!("keyed:{kind}");
+    let noted = journal.store.read(sql!("SELECT name FROM mobula_meta WHERE name = $1", &*keyed));
+    let hint = match noted.await?.is_empty() {
+        true => String::new(),
+        false => format!("; for a keyed actor, give the kind as {keyed}"),
+    };
+    Err(format!("the journal has no {id:?} of the kind {kind}{hint}").into())
 }
 
 impl FlowsArgs {

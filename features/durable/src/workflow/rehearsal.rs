@@ -48,7 +48,7 @@ impl Durable {
         let open = sql!(
             "SELECT kind, name FROM mobula_actor WHERE status <> 'idle'
              AND (status IN ('waiting', 'running') OR (status IN ('stuck', 'failing') AND wake_at IS NOT NULL))
-             AND substr(kind, 1, 7) <> 'mobula.' AND substr(kind, 1, 6) <> 'keyed:' ORDER BY id"
+             AND substr(kind, 1, 7) <> 'mobula.' ORDER BY id"
         );
         let open: Vec<_> =
             self.journal.select(open, |row| Ok(Name::new(row.text(0)?, row.text(1)?))).await?;
