@@ -79,7 +79,7 @@ async fn a_key_that_moves_keeps_its_state_and_gets_the_values_of_its_new_node() 
 async fn any_actor_gets_the_latest_value_of_a_type() {
     let builder = Node::builder().provide(Site(1)).provide(Site(2)).provide(3_usize);
     let node = builder.start().await.unwrap();
-    let till = node.spawn(Till::spec("a".into())).await.unwrap();
+    let till = node.supervised(Till::spec("a".into())).await.unwrap();
     assert_eq!(till.sell().await, Ok((2, 1)));
 }
 

@@ -94,6 +94,18 @@ async fn a_thousand_kinds_follow_a_deploy_a_drain_and_a_rollback() {
 }
 
 #[tokio::test]
+async fn a_step_gets_the_value_that_its_node_provides_unless_there_is_a_state_of_that_type() {
+    for (state, expected) in [(None, 'p'), (Some('s'), 's')] {
+        let durable = quick(Journal::memory().await.unwrap()).workflow::<Job<0>>();
+        let durable = state.into_iter().fold(durable, Durable::state);
+        let node = member().provide('p').durable(durable).start().await.unwrap();
+        let run = node.workflow::<Job<0>>("7").start(()).await.unwrap();
+        run.signal("go", ()).await.unwrap();
+        assert_eq!(run.result().await.unwrap(), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_scan_finds_work_without_a_query_for_each_kind() {
     let journal = Journal::memory().await.unwrap();
     let durable = crowded(quick(journal.clone()), 1_000).workflow::<Job<0>>().state('a');
