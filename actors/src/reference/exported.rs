@@ -155,7 +155,7 @@ impl<M: Send + 'static> ActorRef<M> {
     /// Has the present run take a checkpoint between two messages.
     #[doc(hidden)]
     pub fn ask_for_checkpoint(actor: &Self) {
-        actor.cell().inspect(|cell| _ = cell.signal(Signal::Checkpoint));
+        actor.cell().inspect(|cell| cell.signal(Signal::Checkpoint));
     }
 
     /// Closes an actor that is between two runs, and returns its waiting messages with their deadlines.

@@ -25,6 +25,8 @@ use crate::status::{Condition, Status};
 use crate::store::sql;
 use crate::time::Millis;
 
+/// The reason in the row of a key from its deletion until its release.
+const DELETED: &str = "deleted";
 /// The number of keys that one query lists.
 const PAGE_KEYS: usize = 1_000;
 /// The size from which the earlier records of a running key are deleted. Doing that with each commit would halve
@@ -158,9 +160,9 @@ impl Store for KeyStore {
     fn keys<'a>(&'a self, kind: &'a str, from: &'a str) -> BoxFuture<'a, KeyPage> {
         Box::pin(async move {
             let mut keys = self.0.names(sql!(
-                "SELECT name FROM mobula_actor a WHERE kind = $1 AND name >= $2
+                "SELECT name FROM mobula_actor a WHERE kind = $1 AND name >= $2 AND reason <> $4
                  AND EXISTS (SELECT 1 FROM mobula_record WHERE actor = a.id) ORDER BY name LIMIT $3",
-                kind, from, PAGE_KEYS as i64 + 1,
+                kind, from, PAGE_KEYS as i64 + 1, DELETED,
             )).await;
             let next = if keys.len() > PAGE_KEYS { keys.pop() } else { None };
             KeyPage { keys, next }
@@ -217,7 +219,7 @@ impl Claim for KeyClaim {
         waking: Waking,
     ) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            self.stage_waking(waking);
+            self.stage_waking(waking, if record.is_deleted() { DELETED } else { "" });
             if self.bytes >= EARLIER_BYTES_MAX || (self.bytes > 0 && !record.is_awake) {
                 self.run.forget_records();
                 self.bytes = 0;
@@ -252,8 +254,8 @@ impl Claim for KeyClaim {
 }
 
 impl KeyClaim {
-    fn stage_waking(&mut self, Waking { at, is_resident }: Waking) {
-        self.run.set_condition(Condition::new(Status::Idle, "", at.map(time)));
+    fn stage_waking(&mut self, Waking { at, is_resident }: Waking, reason: &str) {
+        self.run.set_condition(Condition::new(Status::Idle, reason, at.map(time)));
         if std::mem::replace(&mut self.is_resident, is_resident) == is_resident {
             return;
         }

@@ -306,7 +306,7 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
         }
         shards.hurries.store(true, Ordering::SeqCst);
         let keys = self.activations.count();
-        if keys > 0 {
+        if keys > 0 && !timeout.is_zero() {
             tracing::warn!(
                 target: "mobula::keyed", kind = A::NAME, keys,
                 "the time of a drain is nearly up, and keyed actors are still busy: give the drain more time"

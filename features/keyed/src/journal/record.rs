@@ -28,6 +28,12 @@ pub struct Record {
 type Pause = (Millis, u32);
 
 impl Record {
+    /// Whether it only says that there is nothing left of the key.
+    #[must_use]
+    pub fn is_deleted(&self) -> bool {
+        !self.is_awake && self.state.is_none() && self.reminders.is_empty()
+    }
+
     pub(crate) fn new(entry: &Entry) -> Self {
         let paused = |it: &Reminder| (it.clone(), (it.not_before, it.failures));
         Self {
