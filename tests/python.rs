@@ -67,7 +67,7 @@ mod features {
         test_declared_changes
         test_channels test_task_channels test_drivers test_entities
         test_environments test_joblib test_launched test_libraries test_llama test_llm test_manual
-        test_lakes
+        test_keyed_journal test_lakes
         test_manual_runner test_mcp test_mistakes test_operating test_placement test_post_training
         test_ray test_ray_actors test_ray_command test_ray_data test_ray_scheduling test_ray_tasks test_ray_train
         test_ray_serve test_ray_tune test_ray_utilities test_released test_sweeps

@@ -55,3 +55,13 @@ pub const METRIC_SERIES_MAX: usize = 10_000;
 pub const METRIC_BYTES_MAX: usize = 1_024;
 /// A keyed Python actor sleeps after this time without a call. Only its state then stays in memory.
 pub const KEY_IDLE: Duration = Duration::from_secs(2);
+/// How long a keyed Python actor keeps the answer to a call with an idempotency key.
+pub const KEEP_ANSWERS: Duration = Duration::from_hours(24);
+/// How long the first call of a Python class with the option `journal` waits for all its keys to move there.
+pub const SWITCH_WAIT: Duration = Duration::from_secs(5);
+/// The most keys of a Python class that move into the journal at a time.
+pub const KEY_MOVES_MAX: usize = 128;
+/// A step of that move is repeated after this time without an answer.
+pub const KEY_MOVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a node that has just opened its journal may take to read which Python classes have switched to it.
+pub const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -59,6 +59,10 @@ impl Line {
 }
 
 impl BrokenLines {
+    pub(crate) fn of(id: AttemptId) -> Self {
+        Self([id as u32].into())
+    }
+
     pub(crate) fn insert(&mut self, id: AttemptId) {
         self.0.insert(id as u32);
     }

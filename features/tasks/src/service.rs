@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::actors::python::child::PythonActor;
 use crate::actors::python::detached::Founder;
-use crate::actors::python::keyed::PythonKey;
+use crate::actors::python::keyed::{InJournal, InMemory};
 use crate::actors::python::lasting_files::FileDuty;
 use crate::actors::python::service::ActorService;
 use crate::arguments::Parameters;
@@ -46,6 +46,7 @@ pub struct Tasks {
     kinds: Vec<(&'static str, Executor)>,
     interpreter: Option<PathBuf>,
     is_visitor: bool,
+    has_journal: bool,
     keys_on_partition: OnPartition,
     handlers: Handlers,
 }
@@ -100,6 +101,14 @@ impl Tasks {
         Self { is_visitor, ..self }
     }
 
+    /// Says that the node has a journal, so it takes a share of the keys of Python classes with that option.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub fn with_journal(self) -> Self {
+        Self { has_journal: true, ..self }
+    }
+
     /// Answers the requests of this name that Python programs make to their node. The future is
     /// dropped when the program stops waiting for it.
     ///
@@ -140,7 +149,10 @@ impl TasksBuilder for NodeBuilder {
         }
         builder = builder.with(python::Reserver::default()).host_reservations();
         let keys = KeyedOptions::new().idle(KEY_IDLE).on_partition(tasks.keys_on_partition);
-        builder.with(Founder::default()).host_keyed_with::<PythonKey>(keys)
+        if tasks.has_journal {
+            builder = builder.host_keyed_with::<InJournal>(keys.journal(true));
+        }
+        builder.with(Founder::default()).host_keyed_with::<InMemory>(keys)
     }
 }
 

@@ -77,8 +77,8 @@ class ActorClass(Generic[P, T]):
 
             Cart.keyed("anna").add.remote("tea")
 
-        It starts with its first call, and its state is kept on two nodes. The constructor gets the key if it
-        has a parameter. Raises `ValueError` if the class has options that keyed actors cannot have.
+        It starts with its first call, and its state is kept on two nodes or in the journal. The constructor
+        gets the key if it has a parameter. Raises `ValueError` for options that keyed actors cannot have.
         """
         return KeyedHandle(self._all_keys(), key)
 
@@ -159,6 +159,7 @@ def actor(cls: Any = None, /, **options: Any) -> Any:
     - `retries`: further attempts for a call during which the actor has died, by default none.
     - `concurrency`: how many calls run at a time. The default is 1, or 1,000 with `async` methods.
     - `expire_after`: the seconds after its last successful call at which a key is deleted, by default never.
+    - `journal=True`: the keys of the class are stored in the journal of the nodes, and survive a full stop.
     """
     if cls is None:
         return partial(actor, **options)

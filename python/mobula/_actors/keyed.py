@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import json
 import os
 from collections.abc import Sequence
 from functools import cache, partial
@@ -23,7 +24,19 @@ from .specs import ActorCode
 # Of the name of the class and the key together.
 KEY_BYTES_MAX = 254
 # The other options would say where one process runs, or how it is supervised.
-ALLOWED = {"name", "env", "retries", "checkpoint", "restarts", "period", "concurrency", "expire_after"}
+ALLOWED = {
+    "name",
+    "env",
+    "retries",
+    "checkpoint",
+    "restarts",
+    "period",
+    "concurrency",
+    "expire_after",
+    "journal",
+}
+# How often a call with an idempotency key is repeated after its node or its process has ended.
+ONCE_RETRIES = 5
 
 # For each name that keys have from their class, the module and the files of the first such class.
 _origins: dict[str, tuple[str, set[str]]] = {}
@@ -34,6 +47,7 @@ class Keys:
 
     #: The module that is stored with each state. Pickles of earlier releases lack this attribute.
     origin: str | None = None
+    has_journal = False
 
     def __init__(self, code: ActorCode, options: Options) -> None:
         defaults = Options()._asdict()
@@ -44,6 +58,7 @@ class Keys:
             why = "the keys of a node share one process, which every driver can reach"
             raise ValueError(f"keyed actors cannot have the option `{refused[0]}`: {why}")
         self.code, self.options = code, Options(retries=options.retries, env=options.env)
+        self.has_journal = options.journal
         self.name: str = options.name or code.target.__qualname__
         if not options.name:
             _check_namesakes(code.target)
@@ -52,23 +67,30 @@ class Keys:
         self.takes_key = _accepts(code.signature, "key")
         if not self.takes_key and not _accepts(code.signature):
             raise TypeError(f"the constructor of the keyed actor {code.name} can take only its key")
-        self.methods: dict[str, tuple[Submitter, Signature]] = {}
+        #: By the name of a method and the number of its retries.
+        self.methods: dict[tuple[str, int], tuple[Submitter, Signature]] = {}
         self.router: Handle | None = None
 
     def call(self, key: str, method: str, /, *args: Any, **kwargs: Any) -> ObjectRef[Any]:
-        if method not in self.methods:
-            name = f"{self.code.name}.{method}"
-            signature = Signature(name, self.code.parameters[method])
-            self.methods[method] = Submitter(Request.CALL, name, self.options), signature
-        submitter, signature = self.methods[method]
+        submitter, signature = self._method(method, self.options.retries)
         signature.check(args, kwargs)
         return self._submit(submitter, key, plain_text(method), args, kwargs)
+
+    def call_once(self, key: str, method: str, id: str, /, *args: Any, **kwargs: Any) -> ObjectRef[Any]:
+        from .once import identify
+
+        submitter, signature = self._method(method, max(self.options.retries, ONCE_RETRIES))
+        signature.check(args, kwargs)
+        once = identify(id, method, signature, args, kwargs)
+        return self._submit(submitter, key, plain_text(method), args, kwargs, once)
 
     def state(self, key: str) -> ObjectRef[Any]:
         submitter = Submitter(Request.CALL, f"the state of {self.code.name}", self.options)
         return self._submit(submitter, key, None, (), {})
 
     def listed(self) -> list[str]:
+        if self.has_journal:
+            features.ask(current(), "keys", {"switch": self.name})
         keys: list[str] = features.ask(current(), "keys", {"list": f"{self.name}/"})
         return keys
 
@@ -78,12 +100,28 @@ class Keys:
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "methods": {}, "router": None}
 
+    def _method(self, method: str, retries: int) -> tuple[Submitter, Signature]:
+        if (method, retries) not in self.methods:
+            name = f"{self.code.name}.{method}"
+            submitter = Submitter(Request.CALL, name, self.options._replace(retries=retries))
+            self.methods[method, retries] = submitter, Signature(name, self.code.parameters[method])
+        return self.methods[method, retries]
+
     def _submit(
-        self, submitter: Submitter, key: str, method: str | None, args: Sequence[Any], kwargs: dict[str, Any]
+        self,
+        submitter: Submitter,
+        key: str,
+        method: str | None,
+        args: Sequence[Any],
+        kwargs: dict[str, Any],
+        once: list[str] | None = None,
     ) -> ObjectRef[Any]:
         session = current()
         code, digest = self.code.store(session)
-        stored_key = store(session, ([f"{self.name}/{key}".encode()], ()))
+        address = f"{self.name}/{key}"
+        if self.has_journal or once:
+            address += "\0" + json.dumps({"journal": self.name if self.has_journal else None, "once": once})
+        stored_key = store(session, ([address.encode()], ()))
         target = digest, method, (key,) if self.takes_key else (), *(self.expiry_ms or (0,)), self.origin
         router = self._router(session, submitter)
         handle = submitter.submit(router, Mode.KEYED, target, args, kwargs, code, stored_key)
@@ -104,6 +142,27 @@ class KeyedMethod:
     def __init__(self, keys: Keys, key: str, name: str) -> None:
         self._name = name
         self.remote = partial(keys.call, key, name)
+        self._keys, self._key = keys, key
+
+    def call_once(self, key: str, /, *args: Any, **kwargs: Any) -> Any:
+        """Takes effect once, however often it is called with this idempotency key within 24 hours.
+
+            items = Cart.keyed("anna").add.call_once("order-7", "tea")
+
+        It returns the result once that is stored with the state, and each repeat gets the same. While nodes
+        fail, it repeats the call by itself. Raises `EntityFailed` if the method has raised an exception, and
+        then nothing is stored. Raises `EntityError` if the key was used for another call, if the result
+        cannot be stored, or after 30 s without an answer.
+        """
+        from .once import wait
+
+        return wait(self._keys.call_once(self._key, self._name, key, *args, **kwargs))
+
+    async def call_once_async(self, key: str, /, *args: Any, **kwargs: Any) -> Any:
+        """Like `call_once`, for coroutines."""
+        from .once import wait_async
+
+        return await wait_async(self._keys.call_once(self._key, self._name, key, *args, **kwargs))
 
     def __call__(self, *args: Any, **kwargs: Any) -> None:
         raise TypeError(f"the methods of an actor are called with `.{self._name}.remote(...)`")

@@ -43,8 +43,9 @@ class ActorSpec:
         variables: Mapping[str, str] | None = None,
     ) -> None:
         code.signature.check(args, kwargs)
-        if options.expire_after is not None:
-            raise ValueError(f"only keys can have the option `expire_after`: use `{code.name}.keyed(key)`")
+        if options.expire_after is not None or options.journal:
+            option = "journal" if options.journal else "expire_after"
+            raise ValueError(f"only keys can have the option `{option}`: use `{code.name}.keyed(key)`")
         self._code, self._options, self._args, self._kwargs = code, options, args, kwargs
         self._variables = variables or {}
         self._keeps_state = options.checkpoint or code.has_stored_methods

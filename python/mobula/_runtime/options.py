@@ -17,7 +17,7 @@ _PLACEMENT = {"within", "priority", "node", "prefer_node", "spread", "lenient"}
 DEMAND = frozenset({"cpus", "gpus", "memory", "labels", "resources", "name", "env", *_PLACEMENT})
 OF_TASKS = DEMAND | {"retries", "once"}
 OF_ACTORS = DEMAND | {"retries", "restarts", "period", "concurrency", "checkpoint", "detached"}
-OF_ACTORS |= {"expire_after", "weak_name", "waits"}
+OF_ACTORS |= {"expire_after", "journal", "weak_name", "waits"}
 
 
 class Within:
@@ -69,6 +69,7 @@ class ActorOptions(_Demand, total=False):
     checkpoint: bool
     detached: bool
     expire_after: float | None
+    journal: bool
 
 
 class Options(NamedTuple):
@@ -101,6 +102,11 @@ class Options(NamedTuple):
     # As in a concurrent actor of Ray, a call that waits for an argument does not hold up later ones.
     unordered: bool = False
     expire_after: float | None = None
+    journal: bool = False
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Workers of release 0.5.0 do not know the last field."""
+        return Options, tuple(self) if self.journal else self[:-1]
 
     def updated(self, allowed: frozenset[str], changes: Mapping[str, Any]) -> Options:
         for name, value in changes.items():
@@ -185,7 +191,7 @@ def _check(name: str, value: Any) -> None:
             raise ValueError(f"`{name}` must be a number from 0 to {most}, not {value!r}")
         if name == "gpus" and ((value > 1 and value != int(value)) or 0 < value < 0.001):
             raise ValueError(f"`gpus` must be a share from 0.001 to 1, or a whole number, not {value!r}")
-    elif name in ("checkpoint", "detached", "spread", "lenient", "weak_name", "waits"):
+    elif name in ("checkpoint", "detached", "journal", "spread", "lenient", "weak_name", "waits"):
         if not isinstance(value, bool):
             raise TypeError(f"`{name}` must be True or False, not {value!r}")
     elif name in ("period", "expire_after"):

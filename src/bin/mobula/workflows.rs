@@ -93,7 +93,8 @@ impl WorkflowArgs {
         let options =
             if node.is_driver { Journal::options() } else { Journal::options().may_be_away() };
         let durable = self.durable(options, app).await?;
-        Ok(PythonNode { builder: node.builder.durable(durable), has_log: true, ..node })
+        let (builder, tasks) = (node.builder.durable(durable), node.tasks.with_journal());
+        Ok(PythonNode { builder, tasks, has_log: true, ..node })
     }
 
     async fn durable(

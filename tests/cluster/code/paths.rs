@@ -42,7 +42,7 @@ pub const PROTOCOLS: [&str; 14] = [
 ];
 
 /// The kinds whose start needs the right `code`, and what they run.
-pub const KINDS: [&str; 11] = [
+pub const KINDS: [&str; 12] = [
     // Python tasks.
     "code",
     // Python actors.
@@ -53,6 +53,7 @@ pub const KINDS: [&str; 11] = [
     "mobula.code.job-run",
     // Keyed Python actors. The protocol that copies their states has the same name.
     "mobula.code.keyed",
+    "mobula.code.keyed-journal",
     // Replicas of services: an ASGI application, a class, and any HTTP server.
     "mobula.code.python-server",
     "mobula.code.replica",

@@ -3,36 +3,44 @@
 //! One kind of keyed actor serves all classes. It holds the pickled state of its key, and passes each
 //! call with that state to a process that all keys of the node share. The call brings its class along
 //! and runs in the environment of its caller, as a task does, so nothing has to be registered.
+//!
+//! A second kind with the same code keeps its keys in the journal. It serves the classes that have [`switch`]ed.
 
+mod router;
+pub(crate) mod switch;
+mod transfer;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::demand::Demand;
 use mobula_actors::{
-    Actor, ActorRef, CallError, Context, DEADLINE_MAX, Fault, Kind, SpawnBoxed, protocol,
+    Actor, ActorRef, CallError, Context, DEADLINE_MAX, Fault, Kind, Reply, SpawnBoxed, protocol,
 };
+use mobula_keyed::answers::{self, RequestId};
 use mobula_keyed::limits::STATE_BYTES_MAX;
 use mobula_keyed::{KeyedContext, KeyedNode};
 use mobula_net::Rights;
-use mobula_node::{Node, Standing};
+use mobula_node::Node;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::kind::keeps_actors;
+pub(crate) use self::router::router;
+use self::switch::Classes;
+use self::transfer::Contents;
 use super::service::ActorService;
 use crate::error::TaskError;
 use crate::host::Role;
-use crate::limits::REPLACEMENT_GRACE;
+use crate::limits::KEEP_ANSWERS;
 use crate::line::BrokenLines;
-use crate::ordered::Ordered;
 use crate::owner::Owner;
-use crate::owner::cell::Source;
-use crate::owner::placing::{Class, Held, Plan, StopOnDrop};
+use crate::owner::placing::{Class, Held, Plan};
 use crate::protocol::{
-    Assignment, AttemptId, Change, JobMsg, Joined, LeaseMsg, LeaseRef, REJOIN_PAUSE, Referent,
-    Report, Supervised, exit_of, is_permanent,
+    Assignment, AttemptId, Change, Finished, JobMsg, LeaseMsg, LeaseRef, REJOIN_PAUSE, Report,
+    exit_of,
 };
 use crate::value::Value;
 
@@ -45,6 +53,10 @@ const EXPIRY: &str = "expiry";
 /// How long a key without an instance stays to return the calls behind one that has lacked an input.
 const BROKEN_LINE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Why a key in memory refuses a call. Routers compare this text, so only callers of release 0.5.0 see it.
+const HAS_SWITCHED: &str =
+    "its keys have moved into the journal: upgrade this program, and give the class `journal=True`";
+
 /// The name of the requests that [`answer`] takes.
 pub(crate) const FEATURE: &str = "keys";
 
@@ -55,11 +67,16 @@ enum KeyRequest {
     /// Lists the keys that begin with this, without it.
     List(String),
     Kill(String),
+    /// Switches the class with this name to the journal.
+    Switch(String),
 }
 
+pub(crate) type InMemory = PythonKey<false>;
+pub(crate) type InJournal = PythonKey<true>;
+
 /// The actor of one key.
-#[derive(Default)]
-pub(crate) struct PythonKey {
+pub(crate) struct PythonKey<const IS_IN_JOURNAL: bool> {
+    key: String,
     /// Empty for an instance that is yet to be constructed.
     state: Bytes,
     broken_lines: BrokenLines,
@@ -72,107 +89,51 @@ pub(crate) enum KeyMsg {
     Busy,
     /// The reminder of a key that has had no call for its time.
     Expire,
+    CallOnce(ActorRef<JobMsg>, Assignment, Box<RequestId>),
+    /// Returns what a key in memory has.
+    Read(Reply<Contents>),
+    /// Answers once the journal has what the key had in memory.
+    Adopt(Reply<()>),
+    /// Deletes a key in memory.
+    Forget(Reply<()>),
+    /// Adds to the register of switches, and returns all of it.
+    Record(Classes, Reply<Classes>),
 }
 // Because of this prefix, callers and the hosts that copy states need the right to send code.
 protocol!(KeyMsg = "mobula.code.key/1");
-
-/// Looks like one actor to a Python process, and passes each of its calls to the actor of its key.
-struct Router {
-    owner: Arc<Owner>,
-    job: ActorRef<JobMsg>,
-}
 
 /// Answers a [`KeyRequest`] in JSON.
 pub(crate) async fn answer(node: &Node, request: &[u8]) -> Result<String, Fault> {
     match serde_json::from_slice(request)? {
         KeyRequest::List(prefix) => {
-            let all = mobula_keyed::list::<PythonKey>(node).await?;
+            // Memory is listed first, so that a key which moves meanwhile is not missed.
+            let mut all = BTreeSet::from_iter(mobula_keyed::list::<InMemory>(node).await?);
+            if let Some((_, has_moved)) = switch::list(node).await?.of(&prefix) {
+                all.retain(|_| !has_moved);
+                all.extend(mobula_keyed::list::<InJournal>(node).await?);
+            }
             let keys = Vec::from_iter(all.iter().filter_map(|key| key.strip_prefix(&prefix)));
             Ok(serde_json::to_string(&keys)?)
         }
         KeyRequest::Kill(key) => {
-            node.keyed::<PythonKey>(key).kill();
+            node.keyed::<InMemory>(&key).kill();
+            node.keyed::<InJournal>(&key).kill();
+            Ok("null".into())
+        }
+        KeyRequest::Switch(class) => {
+            let begun = switch::begin(node, &class).await;
+            begun.map_err(|why| Fault::new(format!("cannot use {class}: {why}")))?;
             Ok("null".into())
         }
     }
 }
 
-/// Returns the source of a router for the calls of a job.
-pub(crate) fn router(owner: Arc<Owner>, job: ActorRef<JobMsg>) -> Arc<Source> {
-    Source::spawn(|location| async move {
-        let Some(node) = owner.node.upgrade() else { return };
-        let spec = Router::spec(Router { owner, job }).mailbox_unbounded();
-        let Ok(router) = node.spawn(spec).await.map(StopOnDrop) else { return };
-        drop(node);
-        // Only this node has the reference, so no secret is needed.
-        let router_ref = Supervised { actor: router.0.clone(), secret: Default::default() };
-        location.publish(Ok(Referent::Supervised(Arc::new(router_ref))));
-        location.lost().await;
-        location.publish(Err(TaskError::Stopped));
-    })
+impl<const IS_IN_JOURNAL: bool> Kind for PythonKey<IS_IN_JOURNAL> {
+    const NAME: &'static str =
+        if IS_IN_JOURNAL { "mobula.code.keyed-journal" } else { "mobula.code.keyed" };
 }
 
-impl Actor for Router {
-    type Args = Self;
-    type Msg = LeaseMsg;
-    const IS_BOXED: bool = true;
-
-    async fn start(router: Self, _: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(router)
-    }
-
-    async fn handle(&mut self, message: LeaseMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
-        match message {
-            LeaseMsg::Join(secret, reply) => {
-                reply.send(Joined::Run(self.owner.here(), secret).into())
-            }
-            LeaseMsg::Run(_, assignment) => self.route(&Node::of(ctx)?, assignment).await,
-            LeaseMsg::Locate(_)
-            | LeaseMsg::Cancel(..)
-            | LeaseMsg::CancelWith(..)
-            | LeaseMsg::End(..) => {}
-        }
-        Ok(())
-    }
-}
-
-impl Router {
-    async fn route(&self, node: &Node, Assignment { id, inputs, reply }: Assignment) {
-        let prepared = async {
-            let key = inputs.get(KEY_INPUT).ok_or(TaskError::Stopped)?.read().await?;
-            let key = String::from_utf8_lossy(&key).into_owned();
-            Ok((key, self.owner.fit_for_others(inputs).await?))
-        };
-        let (key, inputs) = match prepared.await {
-            Ok(prepared) => prepared,
-            Err(error) => return reply.send(Report::failed(error)),
-        };
-        let call = |reply| KeyMsg::Call(self.job.clone(), Assignment { id, inputs, reply });
-        let mut call = Ordered::new(node.keyed::<PythonKey>(&key).call(call).timeout(DEADLINE_MAX));
-        while timeout(REPLACEMENT_GRACE, call.sent()).await.is_err() {
-            if !node.members().iter().any(|it| it.standing != Standing::Gone && keeps_actors(it)) {
-                let why = "no lasting node runs Python actors: start one with `mobula node`";
-                return reply.send(Report::failed(TaskError::rejected(&key, why)));
-            }
-        }
-        Handle::current().spawn_boxed(async move {
-            reply.send(match call.answer().await {
-                Ok(report) => report.relayed(),
-                Err(CallError::Rejected(why)) if is_permanent(&why) => {
-                    Report::failed(TaskError::rejected(&key, why))
-                }
-                Err(CallError::Rejected(_)) => Report::Returned,
-                Err(why) => Report::Crashed(format!("the node of {key}: {why}")),
-            });
-        });
-    }
-}
-
-impl Kind for PythonKey {
-    const NAME: &'static str = "mobula.code.keyed";
-}
-
-impl Actor for PythonKey {
+impl<const IS_IN_JOURNAL: bool> Actor for PythonKey<IS_IN_JOURNAL> {
     type Args = String;
     type Msg = KeyMsg;
     const IS_BOXED: bool = true;
@@ -182,18 +143,41 @@ impl Actor for PythonKey {
         key.split('/').next()?.rsplit("<locals>.").next()
     }
 
-    async fn start(_: String, ctx: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(Self { state: ctx.take_restored().unwrap_or_default(), ..Self::default() })
+    async fn start(key: String, ctx: &mut Context<Self>) -> Result<Self, Fault> {
+        let state = ctx.take_restored().unwrap_or_default();
+        Ok(Self { key, state, broken_lines: BrokenLines::default() })
     }
 
     async fn handle(&mut self, message: KeyMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
+        if IS_IN_JOURNAL && self.state.is_empty() && !matches!(message, KeyMsg::Record(..)) {
+            Box::pin(self.adopt(ctx)).await?;
+        }
+        let had_state = !self.state.is_empty();
         match message {
-            KeyMsg::Call(_, assignment) if self.broken_lines.contains(assignment.id) => {
-                assignment.reply.send(Report::Returned);
-            }
-            KeyMsg::Call(job, assignment) => self.call(job, assignment, ctx).await?,
-            KeyMsg::Expire => *self = Self::default(),
+            KeyMsg::Call(job, assignment) => self.admit(job, assignment, None, ctx).await?,
+            KeyMsg::CallOnce(job, call, once) => self.admit(job, call, Some(once), ctx).await?,
+            KeyMsg::Expire => (self.state, self.broken_lines) = Default::default(),
             KeyMsg::Busy => {}
+            KeyMsg::Read(reply) => {
+                // A crash would lose the latest changes. Without an answer, the other key asks again.
+                if let Ok(contents) = Box::pin(self.contents(ctx)).await {
+                    reply.send(contents);
+                }
+            }
+            KeyMsg::Adopt(reply) => ctx.reply_when_stored(reply, ()),
+            KeyMsg::Forget(reply) => {
+                (self.state, self.broken_lines) = Default::default();
+                ctx.reply_when_stored(reply, ());
+            }
+            KeyMsg::Record(mut classes, reply) => {
+                classes.merge(Classes::read(&self.state)?);
+                self.state = serde_json::to_vec(&classes)?.into();
+                ctx.reply_when_stored(reply, classes);
+            }
+        }
+        if IS_IN_JOURNAL && had_state && self.state.is_empty() {
+            // Otherwise the next start would adopt the state again (PT-2).
+            Box::pin(self.ask_memory(&Node::of(ctx)?, KeyMsg::Forget)).await?;
         }
         // A key without an instance is deleted, so that it is neither listed nor kept in memory.
         if self.state.is_empty() && self.broken_lines.is_empty() {
@@ -209,11 +193,40 @@ impl Actor for PythonKey {
     }
 }
 
-impl PythonKey {
+impl<const IS_IN_JOURNAL: bool> PythonKey<IS_IN_JOURNAL> {
+    /// Runs a call, unless it belongs in the journal, has to be sent again, or has an answer already.
+    async fn admit(
+        &mut self,
+        job: ActorRef<JobMsg>,
+        call: Assignment,
+        once: Option<Box<RequestId>>,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), Fault> {
+        if !IS_IN_JOURNAL && let Some(class) = switch::class_of(&Node::of(ctx)?, &self.key).await? {
+            call.reply.send(Report::failed(TaskError::rejected(&class, HAS_SWITCHED)));
+            return Ok(());
+        }
+        if self.broken_lines.contains(call.id) {
+            call.reply.send(Report::Returned);
+            return Ok(());
+        }
+        let Some(once) = once else { return self.call(job, call, None, ctx).await };
+        match Box::pin(answers::find(ctx, &once)).await {
+            Ok(None) => return self.call(job, call, Some(once), ctx).await,
+            Ok(Some(answer)) => {
+                let finished = Finished::new(Ok(Value::inline(answer.into_vec())), Duration::ZERO);
+                ctx.reply_when_stored(call.reply, Report::Finished(finished));
+            }
+            Err(why) => call.reply.send(Report::failed(TaskError::Encoding(why.to_string()))),
+        }
+        Ok(())
+    }
+
     async fn call(
         &mut self,
         job: ActorRef<JobMsg>,
         Assignment { id, mut inputs, reply }: Assignment,
+        once: Option<Box<RequestId>>,
         ctx: &mut Context<Self>,
     ) -> Result<(), Fault> {
         inputs.insert(inputs.len().min(KEY_INPUT + 1), Value::inline(self.state.clone()));
@@ -233,7 +246,17 @@ impl PythonKey {
                 return Ok(());
             }
         };
-        match Box::pin(state_in(&change)).await {
+        let is_stored = change.is_stored || once.is_some();
+        let state = async {
+            let state = state_in(&change).await?;
+            if let Some(once) = once {
+                let answer = answer_in(&finished).await?;
+                answers::keep(ctx, *once, answer.into(), KEEP_ANSWERS)
+                    .map_err(|why| TaskError::Encoding(format!("the call was undone: {why}")))?;
+            }
+            Ok(state)
+        };
+        match Box::pin(state).await {
             Ok(state) => self.state = state,
             Err(error) => {
                 reply.send(Report::failed(error));
@@ -244,7 +267,7 @@ impl PythonKey {
             Some(expiry) => ctx.remind(EXPIRY, expiry, KeyMsg::Expire)?,
             None => drop(ctx.cancel_reminder(EXPIRY)),
         }
-        if change.is_stored {
+        if is_stored {
             ctx.reply_when_stored(reply, Report::Finished(finished));
         } else {
             reply.send(Report::Finished(finished));
@@ -264,6 +287,16 @@ async fn state_in(change: &Change) -> Result<Bytes, TaskError> {
         )));
     }
     Ok(Bytes::copy_from_slice(&state))
+}
+
+/// Returns a result in the form in which it is stored for the repeats of its call.
+async fn answer_in(finished: &Finished) -> Result<Vec<u8>, TaskError> {
+    let result = finished.result.as_ref().map_err(Clone::clone)?;
+    if !result.tokens.is_empty() {
+        let why = "the call was undone: a stored answer cannot contain references, so return their values";
+        return Err(TaskError::Encoding(why.into()));
+    }
+    Ok(result.read().await?.to_vec())
 }
 
 /// Runs a call in the process of its job. One that did not begin there is repeated here, so that no later

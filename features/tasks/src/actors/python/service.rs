@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{Reply, SpawnBoxed, protocol};
+use mobula_actors::{Fault, Reply, SpawnBoxed, protocol};
 use mobula_net::Verb;
-use mobula_node::{Extension, Node};
+use mobula_node::{Extension, Node, WeakNode};
 use mobula_resources::store::{ObjectRef, Secret};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,7 @@ use tokio::sync::{OnceCell, SetOnce};
 
 use super::address::Address;
 use super::blob_store::{BlobStore, Contents, Digest};
+use super::keyed::switch::{SwitchRequest, Switches};
 use super::lasting_files::{self, roles_of};
 use crate::error::TaskError;
 use crate::host::Host;
@@ -33,6 +34,7 @@ pub(crate) struct ActorService {
     pub(super) handles: Arc<Mutex<HashMap<ActorId, (ObjectRef, Address)>>>,
     /// The process in which the keyed actors of this node run the calls of each job.
     pub(super) key_processes: Arc<Mutex<HashMap<ActorId, Arc<OnceCell<Held>>>>>,
+    pub(super) switches: Arc<Switches>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,6 +45,7 @@ pub(crate) enum ActorServiceMsg {
     Read(Secret, Digest, Reply<Option<ObjectRef>>),
     /// Returns the pickled handle and the address of a detached actor that runs here.
     Handle(ActorId, Reply<Option<(ObjectRef, Address)>>),
+    Switch(SwitchRequest),
 }
 // Because of this prefix, a sender needs the right to send code.
 protocol!(ActorServiceMsg = "mobula.code.actors/1", cold);
@@ -56,6 +59,7 @@ impl ActorService {
             blob_store: Arc::default(),
             handles: Default::default(),
             key_processes: Default::default(),
+            switches: Arc::default(),
         }
     }
 
@@ -76,7 +80,12 @@ impl Extension for ActorService {
         None
     }
 
-    async fn handle(&self, _: NodeId, message: ActorServiceMsg) {
+    async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
+        self.switches.clone().start(&node.upgrade().ok_or(TaskError::Stopped)?);
+        Ok(())
+    }
+
+    async fn handle(&self, from: NodeId, message: ActorServiceMsg) {
         match message {
             ActorServiceMsg::Fill(contents, reply) => {
                 let owner = self.owner().await;
@@ -92,6 +101,12 @@ impl Extension for ActorService {
             }
             ActorServiceMsg::Handle(actor, reply) => {
                 reply.send(self.handles.lock().get(&actor).cloned());
+            }
+            ActorServiceMsg::Switch(request) => {
+                let Some(node) = self.owner().await.node.upgrade() else { return };
+                let switches = self.switches.clone();
+                let answer = async move { switches.answer(&node, from, request).await };
+                Handle::current().spawn_boxed(answer);
             }
         }
     }
