@@ -5,6 +5,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use mobula_actors::id::NodeId;
@@ -15,6 +16,7 @@ use mobula_keyed::journal::{
 use mobula_node::Node;
 use mobula_node::extension::{self, Prepare};
 
+use crate::changes::Changes;
 use crate::codec::{Name, Slot, encode_unbounded};
 use crate::entity::answers::slot;
 use crate::error::Result;
@@ -25,6 +27,8 @@ use crate::status::{Condition, Status};
 use crate::store::sql;
 use crate::time::Millis;
 
+/// The shortest time between two searches for stranded keys.
+const STRANDED_INTERVAL: Duration = Duration::from_secs(60);
 /// The reason in the row of a key from its deletion until its release.
 const DELETED: &str = "deleted";
 /// The number of keys that one query lists.
@@ -82,6 +86,16 @@ pub(crate) async fn doubt_erased(keyed: &Journals) {
     for (kind, host) in keyed.hosts() {
         let residents = HashSet::<String>::from_iter(store.residents(&kind).await);
         host.doubt(&|key| residents.contains(key));
+    }
+}
+
+/// Finds the keys that a node has left awake although it was dead to this one already. It looks a while after the
+/// journal has changed, so an idle cluster sends no queries.
+pub(crate) async fn find_stranded(keyed: Arc<Journals>, mut changes: Changes) {
+    loop {
+        changes.next(None).await;
+        tokio::time::sleep(STRANDED_INTERVAL).await;
+        keyed.hosts().values().for_each(|host| host.look_for_residents());
     }
 }
 

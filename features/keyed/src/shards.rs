@@ -30,7 +30,7 @@ pub(crate) struct Replicas {
     pub(crate) awaits: Notify,
     /// This node has lost a shard, which it may have to claim again.
     pub(crate) lost: Notify,
-    /// This node has taken shards or keys over.
+    /// This node may have got keys that it does not know of.
     pub(crate) taken: Notify,
     /// The journal and the name of the kind in it, once keys start from there.
     pub(crate) journal: OnceLock<(Arc<dyn Store>, Arc<str>)>,

@@ -86,6 +86,8 @@ impl Started {
         let scan = waker::scan(runtime.clone(), self.hosts.clone(), keyed.clone(), changes);
         // The work that continues now may need tasks, services or other parts of the node.
         tasks.spawn(extension::started(node).then(|()| scan));
+        let changes = Changes::new(runtime.clone(), std::slice::from_ref(&self.directory));
+        tasks.spawn(crate::keyed::find_stranded(keyed.clone(), changes));
         for host in hosts {
             if let Some(entities) = host.projects() {
                 let kinds = [host.kind(), entities].map(str::to_owned);
@@ -197,6 +199,8 @@ impl Guard {
         {
             if let Err(fault) = checked {
                 tracing::error!(target: "mobula::durable", %fault, "this node stops running entities and workflows");
+                let keyed = directory.node().map(|node| Journals::of(extension::engine(&node)));
+                keyed.iter().flat_map(|it| it.hosts().into_values()).for_each(|host| host.abort());
                 break;
             }
             tokio::time::sleep(2 * VIEW_INTERVAL).await;

@@ -29,9 +29,11 @@ use crate::shards::Shards;
 /// The pause before another attempt to claim a key that a living node still holds.
 const CLAIM_PAUSE: Duration = Duration::from_millis(100);
 /// How long a key waits for the journal before it holds its messages back.
-const PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 /// How often it then looks for calls whose time is nearly up.
 const OVERDUE_INTERVAL: Duration = Duration::from_millis(100);
+/// How long before its deadline such a call is rejected.
+pub(crate) const OVERDUE_MARGIN: Duration = Duration::from_millis(300);
 
 /// What the keeper of a key has if that is in the journal.
 pub(crate) struct Held {
@@ -55,6 +57,12 @@ impl Held {
     pub(crate) fn new((store, kind): (Arc<dyn Store>, Arc<str>)) -> Box<Self> {
         let (changed, is_doubted, is_fenced) = Default::default();
         Box::new(Self { store, kind, changed, is_doubted, is_fenced })
+    }
+
+    /// Tells a caller why a request to the journal takes long.
+    pub(crate) fn delay(&self) -> String {
+        let problem = self.store.problem().unwrap_or_else(|| "it is slow to answer".into());
+        format!("the key waits for its journal: {problem}")
     }
 }
 
@@ -230,6 +238,8 @@ impl<'a, A: Kind> Hold<'a, A> {
     /// Returns what the journal has to do for a key with this record and next task, and completes the record.
     fn waking(&self, record: &mut Record, task: Option<(Millis, Task)>) -> Waking {
         record.is_subscribed = !record.is_awake && self.shards.is_subscribed(&self.keeper.key);
+        // An actor without a state still has its subscriptions.
+        let task = task.filter(|(_, task)| !(record.is_subscribed && *task == Task::Forget));
         Waking {
             at: task.map(|(due, _)| due),
             is_resident: record.is_awake || record.is_subscribed,
@@ -260,12 +270,12 @@ impl<'a, A: Kind> Hold<'a, A> {
             // If the journal has lost commits, no other node has the key, and it may have to be awake.
             return Some(now() + millis(RETRY_PAUSE));
         }
-        if entry.is_deleted() {
+        let mut record = Record::new(&entry);
+        let waking = self.waking(&mut record, task);
+        if record.is_deleted() && !record.is_subscribed {
             self.claim.release(true).await;
             return None;
         }
-        let mut record = Record::new(&entry);
-        let waking = self.waking(&mut record, task);
         if waking != self.claim.waking() {
             self.claim.commit(&record, &[], waking).await;
         }
@@ -287,14 +297,13 @@ pub(crate) async fn patiently<M, T>(
             return answer;
         }
         _pause.get_or_insert_with(|| inbox.pause());
-        let problem = held.store.problem().unwrap_or_else(|| "it is slow to answer".into());
-        reject_overdue(inbox, &format!("the key waits for its journal: {problem}"));
+        reject_overdue(inbox, &held.delay());
         patience = OVERDUE_INTERVAL;
     }
 }
 
 /// Rejects the calls whose time is nearly up.
 pub(super) fn reject_overdue<M>(inbox: &Inbox<M>, reason: &str) {
-    let soon = Instant::now() + 3 * OVERDUE_INTERVAL;
+    let soon = Instant::now() + OVERDUE_MARGIN;
     inbox.reject_calls_if(&Why::denied_for_now(reason), |deadline| deadline < soon);
 }

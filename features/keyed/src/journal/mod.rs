@@ -19,7 +19,7 @@ pub use mobula_node::keys::KeyPage;
 use parking_lot::RwLock;
 use tokio::sync::SetOnce;
 
-pub(crate) use self::hold::{Held, patiently};
+pub(crate) use self::hold::{Held, OVERDUE_MARGIN, PATIENCE, patiently};
 pub use self::record::Record;
 pub(crate) use self::switch::{Switch, hosts_label};
 pub use crate::check::refusals;
@@ -102,6 +102,12 @@ pub trait Host: Send + Sync + 'static {
 
     /// Has the keys that are held here check their claims, unless they are known to be sound.
     fn doubt(&self, is_sound: &dyn Fn(&str) -> bool);
+
+    /// Has the resident keys of this node started that do not run.
+    fn look_for_residents(&self);
+
+    /// Ends all keys, and refuses further messages.
+    fn abort(&self);
 }
 
 /// Where the journal of a node and its kinds find each other, in whichever order they start.

@@ -283,6 +283,14 @@ impl<A: Kind> Host for Shards<A> {
         self.replicas.journal.get().is_some() && !is_running && self.activations.wake(key)
     }
 
+    fn look_for_residents(&self) {
+        self.replicas.taken.notify_one();
+    }
+
+    fn abort(&self) {
+        self.activations.close();
+    }
+
     fn doubt(&self, is_sound: &dyn Fn(&str) -> bool) {
         for shard in 0..=Shard::MAX {
             let keepers = Vec::from_iter(self.replicas.get(shard).running.values().cloned());

@@ -5,16 +5,16 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use mobula_actors::wire::{detached, stored};
+use mobula_actors::wire::{self, detached, stored};
 use mobula_actors::{ActorRef, CallError, Kind, Why};
 use serde_bytes::ByteBuf;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::answers::Call;
-use super::{CallOnceError, Request, RequestId, Waiting, check_hosts};
-use crate::journal::patiently;
+use super::{CallOnceError, Outcome, Request, RequestId, Waiting, check_hosts};
+use crate::journal::{OVERDUE_MARGIN, PATIENCE, patiently};
 use crate::keeper::KeyCheckpoints;
 use crate::runner::KeyRun;
 use crate::sharding::Inbox;
@@ -38,19 +38,20 @@ impl<A: Kind> KeyRun<'_, A> {
         }
     }
 
-    async fn serve_call_once(&self, Request { id, message, reply, .. }: Request<A::Msg>) {
+    async fn serve_call_once(&self, Waiting { request, deadline }: Waiting<A::Msg>) {
+        let Request { id, message, reply, .. } = request;
         let directory = &self.shards.directory;
         if let Some(Err(why)) = directory.node().map(|node| check_hosts(&node, directory)) {
-            return reply.send(Err(CallError::Rejected(why).into()));
+            return fail(reply, rejected(why));
         }
         let Some(reply) = self.keeper.join_late_call(&id, reply) else { return };
-        match find(self.keeper, self.inbox, &id).await {
+        match find(self.keeper, self.inbox, &id, deadline).await {
             Ok(None) => {}
             Ok(Some(answer)) => {
                 self.keeper.send_when_stored(reply, answer);
                 return ActorRef::ask_for_checkpoint(&self.actor);
             }
-            Err(error) => return reply.send(Err(error)),
+            Err(error) => return fail(reply, error),
         }
         let engine = self.runner.engine.clone();
         let (message, answer) = match detached::receive(|| stored::read_value(&engine, &message)) {
@@ -59,12 +60,16 @@ impl<A: Kind> KeyRun<'_, A> {
                 return reply.send(Err(CallOnceError::Invalid("the message has no reply".into())));
             }
             (Err(why), _) => {
-                return reply.send(Err(CallError::Rejected(Why::Incompatible(why)).into()));
+                return fail(reply, rejected(Why::Incompatible(why)));
             }
         };
         self.wait_for_earlier_messages().await;
         let (keeper, keep_for) = (self.keeper.clone(), self.runner.options.keep_answers);
         ActorRef::remind_once(&self.actor, move || {
+            if deadline <= Instant::now() {
+                fail(reply, rejected(Why::Expired));
+                return None;
+            }
             keeper.begin_call(Call { id, keep_for, engine, answer, replies: vec![reply] });
             Some(message)
         });
@@ -92,21 +97,36 @@ impl<M> Inbox<M> {
     /// Answers the waiting repeats of a key that has been deleted, since a start would bring it back.
     pub(crate) async fn answer_repeats(&self, keeper: &KeyCheckpoints) {
         while let Some(Waiting { request, deadline }) = self.pop_call_once() {
-            match find(keeper, self, &request.id).await.transpose() {
-                Some(outcome) => request.reply.send(outcome),
-                None => return self.put_call_once_back(Waiting { request, deadline }),
+            match find(keeper, self, &request.id, deadline).await {
+                Ok(Some(answer)) => request.reply.send(Ok(answer)),
+                Ok(None) => return self.put_call_once_back(Waiting { request, deadline }),
+                Err(error) => fail(request.reply, error),
             }
         }
     }
 }
 
+/// Returns the stored answer. If the journal is away, this gives up in time to tell the caller.
 async fn find<M>(
     keeper: &KeyCheckpoints,
     inbox: &Inbox<M>,
     id: &RequestId,
+    deadline: Instant,
 ) -> Result<Option<ByteBuf>, CallOnceError> {
-    match &keeper.held {
-        Some(held) => patiently(held, inbox, keeper.find_answer(id)).await,
-        None => keeper.find_answer(id).await,
+    let Some(held) = &keeper.held else { return keeper.find_answer(id).await };
+    let left = deadline.saturating_duration_since(Instant::now() + OVERDUE_MARGIN);
+    let found = timeout(left.max(PATIENCE), patiently(held, inbox, keeper.find_answer(id))).await;
+    found.unwrap_or_else(|_| Err(rejected(Why::denied_for_now(&held.delay()))))
+}
+
+fn rejected(why: Why) -> CallOnceError {
+    CallError::Rejected(why).into()
+}
+
+/// A rejection fails only this attempt, so that the caller can weigh it against earlier ones.
+fn fail(reply: Outcome, error: CallOnceError) {
+    match error {
+        CallOnceError::Call(CallError::Rejected(why)) => wire::discarding_for(&why, || drop(reply)),
+        error => reply.send(Err(error)),
     }
 }

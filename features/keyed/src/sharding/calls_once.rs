@@ -8,7 +8,7 @@ use mobula_actors::{Why, wire};
 
 use super::Inbox;
 use crate::limits::WAITING_MAX;
-use crate::once::{Request, Waiting};
+use crate::once::Waiting;
 
 pub(super) struct CallsOnce<M> {
     pub(super) waiting: VecDeque<Waiting<M>>,
@@ -47,13 +47,13 @@ impl<M> Inbox<M> {
     }
 
     /// Waits for a request. An actor that has to leave gets none.
-    pub(crate) fn poll_call_once(&self, cx: &Context<'_>) -> Poll<Request<M>> {
+    pub(crate) fn poll_call_once(&self, cx: &Context<'_>) -> Poll<Waiting<M>> {
         self.state.lock().calls_once.runner = Some(cx.waker().clone());
         if self.is_leaving() {
             self.reject_calls_once(&Why::Moving, |_| true);
         }
         let call = (!self.is_evicted()).then(|| self.pop_call_once()).flatten();
-        call.map_or(Poll::Pending, |call| Poll::Ready(call.request))
+        call.map_or(Poll::Pending, Poll::Ready)
     }
 
     /// Refuses the requests whose deadlines are `chosen`.
