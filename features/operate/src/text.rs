@@ -81,6 +81,7 @@ pub(crate) fn kind(kind: &str) -> &str {
     match kind.strip_prefix("mobula.code.") {
         Some("actor") => "Python actor",
         Some("keyed") => "Python classes",
+        Some("keyed-journal") => "Python classes with a journal",
         Some(rest) => rest,
         None => kind,
     }

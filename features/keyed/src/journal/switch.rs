@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - **KW-1** A host that knows of the switch starts no key from memory. Without the option, it starts none at all.
-//! - **KW-2** A host with the option serves from memory only while it sees one without it, and a minority does not
+//! - **KW-2** A host with the option starts keys from memory only while it sees one without it, and a minority does not
 //!   switch.
 
 use std::sync::Arc;
