@@ -2,6 +2,11 @@
 
 #![cfg(unix)]
 
+// The code that `#[actor]` writes names `mobula::actors`.
+extern crate self as mobula;
+
+use mobula_actors as actors;
+
 /// Declares a test on SQLite and one on PostgreSQL for each async function that takes a `Database`.
 macro_rules! on_both_databases {
     ($($test:ident),* $(,)?) => {$(
@@ -38,6 +43,7 @@ mod faults;
 mod idle;
 mod inbox;
 mod journals;
+mod keys;
 mod kills;
 mod kinds;
 mod order;
