@@ -2,6 +2,7 @@
 
 mod deploys;
 mod faults;
+mod format;
 mod kills;
 mod ledger;
 mod life;
