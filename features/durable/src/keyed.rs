@@ -33,9 +33,11 @@ const STRANDED_INTERVAL: Duration = Duration::from_secs(60);
 const DELETED: &str = "deleted";
 /// The number of keys that one query lists.
 const PAGE_KEYS: usize = 1_000;
-/// The size from which the earlier records of a running key are deleted. Doing that with each commit would halve
-/// their rate.
+/// The size from which the earlier records of a running key are deleted. For a server, that further statement costs
+/// as much as ten commits.
 const EARLIER_BYTES_MAX: usize = 64 << 10;
+/// The same in SQLite, where it is cheap, and the commits of a small table change fewer pages.
+const EARLIER_BYTES_MAX_EMBEDDED: usize = 4 << 10;
 /// What a record counts beside its state.
 const RECORD_BYTES: usize = 256;
 
@@ -234,7 +236,9 @@ impl Claim for KeyClaim {
     ) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             self.stage_waking(waking, if record.is_deleted() { DELETED } else { "" });
-            if self.bytes >= EARLIER_BYTES_MAX || (self.bytes > 0 && !record.is_awake) {
+            let is_embedded = self.run.runtime.journal.store.embedded().is_some();
+            let max = if is_embedded { EARLIER_BYTES_MAX_EMBEDDED } else { EARLIER_BYTES_MAX };
+            if self.bytes >= max || (self.bytes > 0 && !record.is_awake) {
                 self.run.forget_records();
                 self.bytes = 0;
             }

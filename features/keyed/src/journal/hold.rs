@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::join;
+use futures::stream::{FuturesUnordered, StreamExt};
 use mobula_actors::{Exit, Kind, Reply, SpawnBoxed, Why, wire};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
@@ -101,7 +102,10 @@ impl<A: Kind> Shards<A> {
             held.changed.notify_one();
             served
         };
-        let (served, ()) = join(work, hold.keep_committing(inbox, &is_done)).await;
+        // In the stream, the run is polled only when it has been woken itself, and not for each commit.
+        let mut work = FuturesUnordered::from_iter([work]);
+        let (served, ()) = join(work.next(), hold.keep_committing(inbox, &is_done)).await;
+        let served = served.flatten();
         if inbox.is_leaving() && hold.due_task() == Some(Task::Start) {
             // This follows the key, so that it starts at once (KG-1).
             inbox.rouse();
