@@ -2,8 +2,9 @@
 """Replaces the nodes of `mobula node` one at a time, from the previous release to the checkout and back.
 
 Meanwhile a declared service answers and follows its declaration, a detached actor keeps its large state,
-and scripts and the `mobula submit` of either release run tasks and jobs on each node. Run it with the Python
-of `target/venv`. All nodes listen on loopback.
+and scripts and the `mobula submit` of either release run tasks and jobs on each node. `mobula check` allows
+each deploy, but no rollback once a class has its keys in a journal. Run it with the Python of `target/venv`.
+All nodes listen on loopback.
 """
 
 from __future__ import annotations
@@ -69,6 +70,16 @@ for node in ray.nodes():
         there = blocks.options(scheduling_strategy=NodeAffinitySchedulingStrategy(node["NodeID"], soft=False))
         print([sum(ray.get(item, timeout=60)) >> 17 for item in there.remote()])
 """
+SWITCH = """
+import sys, mobula
+mobula.init(sys.argv[1], key="client.key", certificate="client.cert")
+
+@mobula.actor(journal=True)
+class Cart:
+    pass
+
+mobula.list_keys(Cart)
+"""
 
 
 class Release(NamedTuple):
@@ -107,7 +118,7 @@ class Cluster:
         peer = self.run(self.release, "keygen", f"{name}.key")
         self.run(self.release, "admit", peer, "--key=cluster.key", "--days=1", f"--out={name}.cert")
 
-    def add(self, release: Release, deploy: int) -> None:
+    def add(self, release: Release, deploy: int, *more_flags: str) -> None:
         """Starts a node, and waits until it is ready."""
         self.started += 1
         name, address, probes = f"node-{self.started}", f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
@@ -115,6 +126,7 @@ class Cluster:
         flags = [f"--key={name}.key", f"--certificate={name}.cert", f"--listen={address}", "--cpus=4"]
         flags += [f"--python={sys.executable}", *(f"--join={node.address}" for node in self.nodes)]
         flags += [f"--serve=model.py:Model --listen {self.port} --arg deploy={deploy}", "--drain-timeout=60"]
+        flags += more_flags
         variables = {
             **release.variables(),
             "MOBULA_NAME": name,
@@ -140,6 +152,17 @@ class Cluster:
     def await_deploy(self, number: int) -> None:
         wait_until(f"deploy {number} is applied", lambda: self.deployed() == number)
 
+    def rehearse(self, release: Release, *more_flags: str) -> tuple[int, list[str]]:
+        """Returns the status of `mobula check` for a node of this release, and its lines about keys."""
+        flags = ["--key=client.key", "--certificate=client.cert", f"--address={self.nodes[-1].address}"]
+        node = [str(release.program), "node", f"--python={sys.executable}", *more_flags]
+        command = [str(release.program), "check", *flags, "--", *node]
+        variables = release.variables()
+        done = subprocess.run(
+            command, cwd=self.folder, env=variables, text=True, timeout=120, stdout=subprocess.PIPE
+        )
+        return done.returncode, [line for line in done.stdout.splitlines() if "keyed" in line]
+
     def check(self, releases: list[Release]) -> None:
         self.deployed()
         for release in releases:
@@ -155,12 +178,30 @@ class Cluster:
                 expect(f"a job of {release.name} on {node.name}", output, "done")
 
 
+def check_deploys(old: Release, new: Release) -> None:
+    journal = "--journal=keys.db"
+    with ExitStack() as stack:
+        cluster = Cluster(stack, old)
+        cluster.add(old, 0)
+        for flags in [], [journal]:
+            expect("the check of an upgrade", cluster.rehearse(new, *flags), (0, []))
+    with ExitStack() as stack:
+        cluster = Cluster(stack, new)
+        cluster.add(new, 0, journal)
+        expect("the check of a rollback", cluster.rehearse(old), (0, []))
+        cluster.run(new, "-c", SWITCH, cluster.nodes[0].address, program=Path(sys.executable))
+        lost = "lost: state of keyed Python classes in the journal: the new program does not keep it"
+        expect("the check of a rollback after a switch", cluster.rehearse(old), (1, [lost]))
+    print("ok: `mobula check` refuses only a rollback after a switch to the journal", flush=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", type=Path, help="the program `mobula`, as `tests/run features` builds it")
     new = Release("the checkout", parser.parse_args().program.resolve(), ROOT / "python")
     previous = Version(PREVIOUS)
     old = Release(PREVIOUS, previous.program, previous.root / "python")
+    check_deploys(old, new)
     with ExitStack() as stack:
         cluster = Cluster(stack, old)
         for _ in range(NODES):

@@ -251,15 +251,12 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
     }
 
     fn describe(&self, program: &mut Description) {
-        let subject = format!("keyed {}", A::NAME);
-        // Mobula's own kinds follow its own rules for upgrades. Every node with a journal has one that 0.5.0 lacks.
-        let is_own = A::NAME.starts_with("mobula.");
-        if !(is_own && self.options.journal) {
-            program.actors::<A>(&subject);
-        }
-        if is_own {
+        // Mobula's own kinds follow its own rules for upgrades.
+        if A::NAME.starts_with("mobula.") {
             return;
         }
+        let subject = format!("keyed {}", A::NAME);
+        program.actors::<A>(&subject);
         let has_switched = self.shards.get().is_some_and(|shards| shards.switch.has_switched());
         check::describe(program, A::NAME, self.options.journal, has_switched);
         if let Some(shards) = self.shards.get() {

@@ -23,7 +23,7 @@ use crate::actors::python::child::PythonActor;
 use crate::actors::python::detached::Founder;
 use crate::actors::python::keyed::{InJournal, InMemory};
 use crate::actors::python::lasting_files::FileDuty;
-use crate::actors::python::service::ActorService;
+use crate::actors::python::service::{ActorService, HostedKeys};
 use crate::arguments::Parameters;
 use crate::error::TaskError;
 use crate::function::Task;
@@ -137,7 +137,12 @@ impl TasksBuilder for NodeBuilder {
         }
         let host = Arc::new(Host::new(kinds));
         let mut builder = Lease::kinds(&host).fold(self, Self::host_kind);
-        let actors = ActorService::new(owner.clone(), host.clone(), pool);
+        let hosted_keys = match tasks.has_journal {
+            _ if tasks.interpreter.is_none() || tasks.is_visitor => HostedKeys::None,
+            false => HostedKeys::InMemory,
+            true => HostedKeys::All,
+        };
+        let actors = ActorService::new(owner.clone(), host.clone(), pool, hosted_keys);
         builder = builder
             .with(TaskService { host, owner, handlers: tasks.handlers, duplicate })
             .with(actors)

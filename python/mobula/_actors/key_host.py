@@ -8,6 +8,7 @@ from collections import OrderedDict
 from functools import cache
 from typing import Any, NamedTuple
 
+from .._runtime import pickling
 from .._runtime.errors import ActorExit
 from .._runtime.frames import Request, frame
 from .._runtime.notes import warn
@@ -27,6 +28,16 @@ class Constructed(NamedTuple):
     names: list[str]
 
 
+class Answer:
+    """A pickled result that is stored for later callers. Unpickling this yields the result."""
+
+    def __init__(self, pickled: bytes) -> None:
+        self.pickled = pickled
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return pickling.loads, ((self.pickled, ()), True)
+
+
 class KeyHost:
     def __init__(self, session: Session) -> None:
         self.session = session
@@ -43,7 +54,7 @@ class KeyHost:
         """
         _, name, constructor_args, *options = target
         # Callers of earlier releases send fewer options.
-        expiry_ms, origin = options + [0, None][len(options) :]
+        expiry_ms, origin, is_once = options + [0, None, False][len(options) :]
         if name is None:
             return state.shown(_construct(cls, constructor_args, saved, origin).instance) if saved else None
         constructed = self._take(key, saved, cls) or _construct(cls, constructor_args, saved, origin)
@@ -55,6 +66,8 @@ class KeyHost:
         except ActorExit:
             self.session.writer.send(frame(Request.KEY_STATE, number, argument=1))
             return None
+        if is_once:
+            result = _as_answer(result, f"the result of {cls.__name__}.{name}")
         notes = {"module": origin} if origin else None
         saved = b"".join(state.save(constructed.instance, constructed.names, (), notes))
         how_to_keep = expiry_ms << 1 | state.is_stored(method)
@@ -72,6 +85,18 @@ class KeyHost:
         if constructed is None or known != saved or script_classes.foreign:
             return None
         return constructed if type(constructed.instance) is cls else None
+
+
+def _as_answer(result: Any, name: str) -> Any:
+    """Lets each run of a script get the result with its own classes. The node refuses one with references."""
+    if pickling.is_flat(result):
+        return result
+    token = pickling.rules.set(pickling.Rules(reduce=script_classes.reduce_in_answer))
+    try:
+        parts, handles = pickling.dumps(result, name)
+    finally:
+        pickling.rules.reset(token)
+    return result if handles else Answer(b"".join(parts))
 
 
 def _construct(cls: type, args: Any, saved: bytes, origin: str | None) -> Constructed:

@@ -5,6 +5,8 @@ import itertools
 import os
 import pickle
 import sqlite3
+import subprocess
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -15,12 +17,44 @@ from threading import Event
 
 import mobula
 import postgres
+from mobula._runtime.driver import find_binary
 from mobula._runtime.options import Options
 from nodes import Nodes
 
 from support import PATIENCE_S, TestCase, eventually, get
 
 IN_MEMORY, IN_JOURNAL = "mobula.code.keyed", "mobula.code.keyed-journal"
+# Each run has classes of its own.
+PAYMENT = """
+import dataclasses, enum, os, mobula
+
+if os.environ["HAS_CLASSES"]:
+    class Status(enum.Enum):
+        PAID = 1
+
+    @dataclasses.dataclass
+    class Receipt:
+        status: Status
+
+@mobula.actor(journal=True)
+class Wallet:
+    def pay(self):
+        return Receipt(Status.PAID)
+
+    def ask(self, other):
+        return is_paid(other)
+
+def is_paid(wallet):
+    return wallet.pay.call_once("payment") == Receipt(Status.PAID)
+
+mobula.init(journal=os.environ["JOURNAL"], cpus=1)
+anna = Wallet.keyed("anna")
+if os.environ["HAS_CLASSES"]:
+    calls = [mobula.task(is_paid).remote(anna), Wallet.keyed("bo").ask.remote(anna)]
+    print(is_paid(anna), *mobula.get(calls))
+else:
+    print(anna.pay.call_once("payment").status.name)
+"""
 
 
 def cart_class():
@@ -244,6 +278,14 @@ class Once(TestCase):
                 attempt()
 
 
+class InScripts(TestCase):
+    def test_a_repeat_has_the_classes_of_its_own_run_or_else_copies(self):
+        journal = str(self.folder / "wallets.db")
+        for has_classes, output in ("yes", "True True True"), ("yes", "True True True"), ("", "PAID"):
+            done = self.run_program(PAYMENT, JOURNAL=journal, HAS_CLASSES=has_classes)
+            self.assertEqual(done.stdout.strip(), output, done.stderr)
+
+
 class WithoutJournal(TestCase):
     def test_the_option_fails_with_the_remedy_and_changes_nothing(self):
         mobula.init(cpus=1)
@@ -370,6 +412,38 @@ class OnCluster(Nodes):
             self.assertEqual(items(Cart.options(), key), [key])
         self.end(next(iter(self.nodes)), SIGTERM)
         self.assertRaisesRegex(mobula.MobulaError, "no lasting node has one", items, Cart.options(), "cart 0")
+
+    def test_the_option_works_straight_after_joining(self):
+        self.add(1, self.folder / "carts.db")
+        for number in range(4):
+            mobula.shutdown()
+            mobula.init(self.addresses[0], **self.admit(f"driver-{number}"))
+            if number % 2:
+                self.assertEqual(mobula.list_keys(Lasting), ["anna"])
+            self.assertEqual(get(Lasting.keyed("anna").add.remote("tea")), number + 1)
+
+    def test_a_first_call_waits_for_a_node_with_a_journal(self):
+        self.add(1)
+        self.join()
+        call = Lasting.keyed("anna").add.remote("tea")
+        self.add(1, self.folder / "carts.db")
+        self.assertEqual(get(call), 1)
+
+    def test_the_check_asks_for_a_journal_only_after_a_switch(self):
+        def check(*flags):
+            keys = "--key=checker.key", "--certificate=checker.cert", f"--address={self.addresses[0]}"
+            node = find_binary(), "node", f"--python={sys.executable}", *flags
+            command = find_binary(), "check", *keys, "--", *node
+            done = subprocess.run(command, cwd=self.folder, text=True, stdout=subprocess.PIPE)
+            return done.returncode, "lost: state of keyed Python classes in the journal" in done.stdout
+
+        journal = postgres.start(self.addCleanup)
+        self.add(1, journal)
+        self.join()
+        self.admit("checker")
+        self.assertEqual(check(), (0, False))
+        mobula.list_keys(Lasting)
+        self.assertEqual((check(), check(f"--journal={journal}")), ((1, True), (0, False)))
 
     def test_other_classes_need_no_database(self):
         self.add(2, f"postgresql:///postgres?user=test&host={self.folder}")

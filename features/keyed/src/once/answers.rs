@@ -256,7 +256,7 @@ impl KeyCheckpoints {
             None if self.held.is_none() && bytes >= ANSWERS_BYTES_MAX => {
                 let why = format!(
                     "the key has {ANSWERS_BYTES_MAX} bytes of answers to `call_once`, which is the limit: \
-                     shorten `keep_answers`, or give the kind the option `journal`"
+                     give its kind or class the option `journal`, or in Rust shorten `keep_answers`"
                 );
                 Err(CallError::Rejected(Why::Denied(why.into())).into())
             }

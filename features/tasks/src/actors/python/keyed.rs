@@ -6,6 +6,7 @@
 //!
 //! A second kind with the same code keeps its keys in the journal. It serves the classes that have [`switch`]ed.
 
+pub(super) mod check;
 mod router;
 pub(crate) mod switch;
 mod transfer;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{Fault, Reply, SpawnBoxed, protocol};
 use mobula_net::Verb;
+use mobula_node::check::Description;
 use mobula_node::{Extension, Node, WeakNode};
 use mobula_resources::store::{ObjectRef, Secret};
 use parking_lot::Mutex;
@@ -15,6 +16,7 @@ use tokio::sync::{OnceCell, SetOnce};
 
 use super::address::Address;
 use super::blob_store::{BlobStore, Contents, Digest};
+use super::keyed::check;
 use super::keyed::switch::{SwitchRequest, Switches};
 use super::lasting_files::{self, roles_of};
 use crate::error::TaskError;
@@ -35,6 +37,16 @@ pub(crate) struct ActorService {
     /// The process in which the keyed actors of this node run the calls of each job.
     pub(super) key_processes: Arc<Mutex<HashMap<ActorId, Arc<OnceCell<Held>>>>>,
     pub(super) switches: Arc<Switches>,
+    pub(super) hosted_keys: HostedKeys,
+}
+
+/// The keys of Python classes of which a node takes a share.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HostedKeys {
+    None,
+    InMemory,
+    /// Those in the journal too.
+    All,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,7 +63,12 @@ pub(crate) enum ActorServiceMsg {
 protocol!(ActorServiceMsg = "mobula.code.actors/1", cold);
 
 impl ActorService {
-    pub(crate) fn new(owner: Arc<SetOnce<Arc<Owner>>>, host: Arc<Host>, pool: Arc<Pool>) -> Self {
+    pub(crate) fn new(
+        owner: Arc<SetOnce<Arc<Owner>>>,
+        host: Arc<Host>,
+        pool: Arc<Pool>,
+        hosted_keys: HostedKeys,
+    ) -> Self {
         Self {
             owner,
             host,
@@ -60,6 +77,7 @@ impl ActorService {
             handles: Default::default(),
             key_processes: Default::default(),
             switches: Arc::default(),
+            hosted_keys,
         }
     }
 
@@ -108,6 +126,13 @@ impl Extension for ActorService {
                 let answer = async move { switches.answer(&node, from, request).await };
                 Handle::current().spawn_boxed(answer);
             }
+        }
+    }
+
+    fn describe(&self, program: &mut Description) {
+        if self.hosted_keys != HostedKeys::None {
+            let has_journal = self.hosted_keys == HostedKeys::All;
+            check::describe(program, has_journal, self.switches.knows_any());
         }
     }
 

@@ -30,8 +30,10 @@ use tokio::sync::{SetOnce, watch};
 use tokio::time::{sleep, timeout};
 
 use super::{InJournal, InMemory, KeyMsg};
-use crate::actors::python::service::{ActorService, ActorServiceMsg};
-use crate::limits::{KEY_MOVE_TIMEOUT, KEY_MOVES_MAX, REGISTER_TIMEOUT, SWITCH_WAIT};
+use crate::actors::python::service::{ActorService, ActorServiceMsg, HostedKeys};
+use crate::limits::{
+    KEY_MOVE_TIMEOUT, KEY_MOVES_MAX, REGISTER_TIMEOUT, REPLACEMENT_GRACE, SWITCH_WAIT,
+};
 use crate::protocol::{REJOIN_PAUSE, is_permanent};
 
 /// The key of the register. Those of classes have a slash.
@@ -86,18 +88,42 @@ impl Classes {
 
 /// Returns once the calls of a class may go to the journal (PJ-2).
 pub(super) async fn begin(node: &Node, class: &str) -> Result<(), String> {
-    let host = || service_on(node, hosts::<InJournal>(node).view().owner(shard_of(REGISTER))?);
+    let is_private = node.addresses().is_empty() && node.members().len() == 1;
+    if is_private && ActorService::of(node).is_ok_and(|it| it.hosted_keys == HostedKeys::InMemory) {
+        return Err(NO_JOURNAL.into());
+    }
+    let hosts = hosts::<InJournal>(node);
+    let host = || service_on(node, hosts.view().owner(shard_of(REGISTER))?);
     let request = |reply| ActorServiceMsg::Switch(SwitchRequest::Begin(class.to_owned(), reply));
-    let answer = ask(host, request).await.map_err(|why| why.to_string())?;
-    answer.unwrap_or_else(|| Err(NO_JOURNAL.into()))
+    while holds_soon(&hosts, || host().is_some()).await {
+        if let Some(answer) = ask(host, request).await.map_err(|why| why.to_string())? {
+            return answer;
+        }
+    }
+    Err(NO_JOURNAL.into())
 }
 
 /// Returns the classes that have switched, without a database.
-pub(super) async fn list(node: &Node) -> Result<Classes, CallError> {
+pub(super) async fn list(node: &Node) -> Result<Classes, Fault> {
+    let hosts = hosts::<InMemory>(node);
     let is_current = |host: &&NodeId| !extension::is_of_previous_release(node, **host);
-    let host = || service_on(node, *hosts::<InMemory>(node).view().hosts.iter().find(is_current)?);
+    let host = || service_on(node, *hosts.view().hosts.iter().find(is_current)?);
     let request = |reply| ActorServiceMsg::Switch(SwitchRequest::List(reply));
-    Ok(ask(host, request).await?.unwrap_or_default())
+    let has_hosts = || !hosts.view().hosts.is_empty();
+    while holds_soon(&hosts, has_hosts).await {
+        match ask(host, request).await? {
+            Some(classes) => return Ok(classes),
+            // All hosts have release 0.5.0.
+            None if has_hosts() => return Ok(Classes::default()),
+            None => {}
+        }
+    }
+    Err(Fault::new("no lasting node runs Python actors: start one with `mobula node`"))
+}
+
+/// Waits for a condition on a view, which is empty just after a node has joined, and while its only host is replaced.
+async fn holds_soon(hosts: &Directory, holds: impl Fn() -> bool) -> bool {
+    timeout(REPLACEMENT_GRACE, hosts.until(|_| holds())).await.is_ok() && holds()
 }
 
 /// Returns the class of a key if this host must no longer serve it in memory (PJ-2).
@@ -159,7 +185,7 @@ impl Switches {
     async fn informed(&self, node: &Node) {
         self.has_read_register.wait().await;
         let hosts = hosts::<InMemory>(node);
-        let is_alone = hosts.until(|view| view.hosts.len() <= 1);
+        let is_alone = hosts.until(|view| view.hosts.len() == 1);
         tokio::select! { _ = self.has_asked_others.wait() => {} () = is_alone => {} }
     }
 
@@ -172,7 +198,10 @@ impl Switches {
                     let mut classes = self.classes.subscribe();
                     drop(timeout(SWITCH_WAIT, classes.wait_for(|it| it.0[&class])).await);
                 }
-                reply.send(announced.map_err(|why| why.to_string()));
+                // A node that has ended sees no hosts, and so has told none. The caller then asks another.
+                if hosts::<InMemory>(node).node().is_some() {
+                    reply.send(announced.map_err(|why| why.to_string()));
+                }
             }
             SwitchRequest::Exchange(theirs, reply) => {
                 self.learn(theirs);
@@ -278,8 +307,11 @@ impl Switches {
 
     async fn announce(&self, node: &Node, class: &str) -> Result<(), Fault> {
         let tell_all = async || {
-            let view = hosts::<InMemory>(node).view();
-            try_join_all(view.hosts.iter().map(|host| self.exchange(node, *host))).await
+            // A node sees no hosts before it has joined and after it has ended.
+            let hosts = hosts::<InMemory>(node);
+            hosts.until(|view| !view.hosts.is_empty()).await;
+            try_join_all(hosts.view().hosts.iter().map(|host| self.exchange(node, *host))).await?;
+            hosts.node().map(drop).ok_or_else(|| Fault::from(NoNode))
         };
         let has_moved = self.known().0.get(class).copied();
         if has_moved.is_none() {
@@ -315,6 +347,10 @@ impl Switches {
         }
         self.learn(answer?.unwrap_or_default());
         Ok(())
+    }
+
+    pub(crate) fn knows_any(&self) -> bool {
+        !self.classes.borrow().0.is_empty()
     }
 
     fn known(&self) -> Classes {
