@@ -274,7 +274,10 @@ impl Durable {
 impl DurableBuilder for NodeBuilder {
     fn durable(self, durable: Durable) -> Self {
         let builder = durable.journal_label().into_iter().fold(self, Self::label);
-        let builder = mobula_node::extension::prepare(builder, crate::keyed::Announcement(durable.journal.clone()));
+        let builder = mobula_node::extension::prepare(
+            builder,
+            crate::keyed::Announcement(durable.journal.clone()),
+        );
         durable.hosts.iter().fold(builder, |builder, host| host.register(builder)).with(durable)
     }
 }
