@@ -139,7 +139,9 @@ impl<A: Kind<Args: Key>> Runner<A> {
             return None;
         }
         let error = self.serve(shards, keeper, inbox).await.err()?;
-        if error != SpawnError::Start(Exit::Normal) {
+        if error == SpawnError::Start(Exit::Normal) {
+            shards.unsubscribe_all(&keeper.key);
+        } else {
             keeper.pause_starts();
         }
         Some(FailedStart { error, has_state: keeper.replica().checkpoint(&keeper.key).is_some() })
@@ -232,7 +234,6 @@ impl<A: Kind> Shards<A> {
         // With groups left in the inbox, the key would be activated again at once.
         inbox.take_groups();
         if error == SpawnError::Start(Exit::Normal) {
-            self.unsubscribe_all(&inbox.key);
             return inbox.reject(|| Why::Denied("the actor has refused its key".into()));
         }
         tracing::error!(target: "mobula::keyed", kind = A::NAME, key = &*inbox.key, %error, "a keyed actor did not start");

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import zlib
 from collections import OrderedDict
 from functools import cache
 from typing import Any, NamedTuple
@@ -35,7 +36,8 @@ class Answer:
         self.pickled = pickled
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return pickling.loads, ((self.pickled, ()), True)
+        # Each class of a script comes with a copy of all that it refers to.
+        return _load_answer, (zlib.compress(self.pickled),)
 
 
 class KeyHost:
@@ -85,6 +87,11 @@ class KeyHost:
         if constructed is None or known != saved or script_classes.foreign:
             return None
         return constructed if type(constructed.instance) is cls else None
+
+
+def _load_answer(compressed: bytes) -> Any:
+    """Journals have the name of this function."""
+    return pickling.loads((zlib.decompress(compressed), ()), True)
 
 
 def _as_answer(result: Any, name: str) -> Any:

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import pickle
 import sys
+from collections.abc import Iterator
+from enum import Enum
 from functools import lru_cache
 from typing import Any
 from weakref import WeakSet
@@ -34,15 +36,31 @@ def reduce(value: Any) -> Any:
 def reduce_in_answer(value: Any) -> Any:
     """Like `reduce`, for a value that the script itself may read."""
     reduced = reduce(value)
-    return reduced and (_of_caller, (RECEIVED.get(value), *reduced[1]))
+    return reduced and (_of_caller, (RECEIVED.get(value), *_name_of(value), reduced[1][1]))
 
 
-def _of_caller(id: str | None, name: str, pickled: bytes) -> type:
+def _of_caller(id: str | None, name: str, is_qualified: bool, pickled: bytes) -> type:
     """Prefers the very class, which a caller of the same run has, since two classes can have one name."""
-    for cls in BY_ID.get(id), getattr(sys.modules["__main__"], name, None):
-        if isinstance(cls, type) and cls.__module__ == "__main__" and cls not in foreign:
-            return cls
-    return _named(name, pickled)
+    same: type | None = BY_ID.get(id)
+    if same is not None and same not in foreign:
+        return same
+    classes = _classes_in(sys.modules["__main__"])
+    defined = {it for it in classes if name == (it.__qualname__ if is_qualified else it.__name__)}
+    if len(defined) > 1:
+        return _copy(pickled)
+    return defined.pop() if defined else _named(name, pickled, "__qualname__")
+
+
+def _name_of(cls: type) -> tuple[str, bool]:
+    """Of the classes that are received by value, only enumerations keep the names of those around them."""
+    return cls.__qualname__, issubclass(cls, Enum) or "." in cls.__qualname__
+
+
+def _classes_in(scope: Any, prefix: str = "") -> Iterator[type]:
+    for name, value in list(vars(scope).items()):
+        if isinstance(value, type) and (value.__module__, value.__qualname__) == ("__main__", prefix + name):
+            yield value
+            yield from _classes_in(value, f"{prefix}{name}.")
 
 
 @lru_cache(256)
@@ -50,11 +68,18 @@ def _by_value(cls: type) -> bytes:
     return by_value.dumps(cls)
 
 
-def _named(name: str, pickled: bytes) -> type:
+def _named(name: str, pickled: bytes, attribute: str = "__name__") -> type:
     received: list[type] = [ref() for ref in RECEIVED.keyrefs()]
     for cls in reversed(received):
-        if cls is not None and (cls.__module__, cls.__name__) == ("__main__", name) and cls not in foreign:
+        if cls is None or cls in foreign:
+            continue
+        if (cls.__module__, getattr(cls, attribute)) == ("__main__", name):
             return cls
+    return _copy(pickled)
+
+
+def _copy(pickled: bytes) -> type:
+    received = set(RECEIVED)
     loaded: type = pickle.loads(pickled)
-    foreign.update(set(RECEIVED) - set(received))
+    foreign.update(set(RECEIVED) - received)
     return loaded

@@ -56,6 +56,34 @@ else:
     print(anna.pay.call_once("payment").status.name)
 """
 
+NAMESAKES = """
+import dataclasses, enum, os, mobula
+
+class Status(enum.Enum):
+    PAID = 1
+
+@dataclasses.dataclass
+class Item:
+    name: str
+
+class Order:
+    class Status(enum.Enum):
+        OPEN = 1
+
+    @dataclasses.dataclass
+    class Item:
+        count: int
+
+@mobula.actor(journal=True)
+class Shop:
+    def order(self):
+        return Status.PAID, Order.Status.OPEN, Order.Item(3)
+
+mobula.init(journal=os.environ["JOURNAL"], cpus=1)
+paid, opened, item = Shop.keyed("anna").order.call_once("order")
+print(paid is Status.PAID, opened is Order.Status.OPEN, isinstance(item, Item), item.count)
+"""
+
 
 def cart_class():
     """Returns a class that is pickled by value, because the nodes cannot import this module."""
@@ -284,6 +312,11 @@ class InScripts(TestCase):
         for has_classes, output in ("yes", "True True True"), ("yes", "True True True"), ("", "PAID"):
             done = self.run_program(PAYMENT, JOURNAL=journal, HAS_CLASSES=has_classes)
             self.assertEqual(done.stdout.strip(), output, done.stderr)
+
+    def test_a_repeat_takes_no_class_for_a_nested_one_of_the_same_name(self):
+        for _ in range(2):
+            done = self.run_program(NAMESAKES, JOURNAL=str(self.folder / "shop.db"))
+            self.assertEqual(done.stdout.strip(), "True True False 3", done.stderr)
 
 
 class WithoutJournal(TestCase):

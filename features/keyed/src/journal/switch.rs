@@ -250,6 +250,7 @@ impl<A: Kind> Shards<A> {
             }
             let mut woken = 0;
             for key in store.residents(self.activations.label()).await {
+                tokio::task::coop::consume_budget().await;
                 // A listed subscriber is started with its shard (KS-1).
                 if self.keeper_of(&key).is_none() && !self.is_subscribed(&key) && self.wake(&key) {
                     woken += 1;
