@@ -11,7 +11,7 @@ import pickle
 import sys
 from collections.abc import Iterator
 from enum import Enum
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any
 from weakref import WeakSet
 
@@ -20,6 +20,7 @@ from cloudpickle.cloudpickle import _DYNAMIC_CLASS_TRACKER_BY_CLASS as RECEIVED
 from cloudpickle.cloudpickle import _DYNAMIC_CLASS_TRACKER_BY_ID as BY_ID
 
 from .._runtime import by_value
+from .._runtime.notes import warn
 
 #: The classes that came from a state, and not from a caller.
 foreign: WeakSet[type] = WeakSet()
@@ -47,8 +48,19 @@ def _of_caller(id: str | None, name: str, is_qualified: bool, pickled: bytes) ->
     classes = _classes_in(sys.modules["__main__"])
     defined = {it for it in classes if name == (it.__qualname__ if is_qualified else it.__name__)}
     if len(defined) > 1:
+        _warn_of_namesakes(name)
         return _copy(pickled)
-    return defined.pop() if defined else _named(name, pickled, "__qualname__")
+    if defined:
+        return defined.pop()
+    return _named(name, pickled, "__qualname__" if is_qualified else "__name__")
+
+
+@cache
+def _warn_of_namesakes(name: str) -> None:
+    warn(
+        f"the script has several classes with the name {name}, so a stored answer gets a copy that equals "
+        "none of them: rename one, or move them into a module"
+    )
 
 
 def _name_of(cls: type) -> tuple[str, bool]:

@@ -285,7 +285,7 @@ class Once(TestCase):
             with self.assertRaisesRegex(mobula.EntityFailed, "ValueError: invalid literal") as failed:
                 cart.run.call_once("order", partial(int, "tea"))
             self.assertIsInstance(failed.exception.__cause__, ValueError)
-            for call in partial(bytes, 40_000), partial(bytes, 400_000), partial(mobula.put, 7):
+            for call in partial(os.urandom, 40_000), partial(os.urandom, 400_000), partial(mobula.put, 7):
                 with self.assertRaisesRegex(mobula.EntityError, "the call was undone"):
                     cart.run.call_once("order", call)
             self.assertEqual((cart.add.call_once("order", "tea"), items(cls, "anna")), (1, ["tea"]))
