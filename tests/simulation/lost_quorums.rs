@@ -86,6 +86,22 @@ fn a_tree_continues_after_a_partition_of_two_against_two() {
     });
 }
 
+/// LO-2.
+#[test]
+fn a_root_that_has_committed_in_a_minority_reports_the_loss_when_it_is_declared_dead() {
+    Simulation::new().seeds(0..2).repeat_first(0).run(async |cluster| {
+        let nodes = open_office(cluster, 4).await;
+        let outage = cluster.silence(&nodes[..2]);
+        sleep(Duration::from_secs(30)).await;
+        let newcomer = cluster.member().join(nodes[2].addresses()).host::<Tickets>();
+        let newcomer = newcomer.start().await.unwrap();
+        assert_eq!((take(&newcomer).await, take(&nodes[0]).await), (TAKEN + 1, TAKEN + 1));
+        assert!(losses(&nodes[..1]).await.is_empty());
+        drop(outage);
+        eventually(async || losses(&nodes[..1]).await.len() == 1).await;
+    });
+}
+
 /// LO-1, LO-2.
 #[test]
 fn the_last_member_continues_a_tree_that_nobody_declares_once_most_nodes_answer() {

@@ -97,6 +97,23 @@ impl Trees {
         }
     }
 
+    /// Reports the trees for which this node, which has been declared dead, could still commit in a minority. Half of a
+    /// council is enough for that, while the other half may have continued the tree.
+    pub(super) fn report_roots_of_minority(&self) {
+        if self.peers.membership.majority().spare().is_some() {
+            return;
+        }
+        let could_commit =
+            |council: &Council<NodeId>| has_state(council) && !council.lacks_quorum();
+        for id in self.councils.ruled() {
+            if self.councils.read(&id, could_commit) == Some(true) {
+                let what = "may have lost its state of the last moments: its root has gone on while it was cut \
+                            off from most nodes, and those have declared it dead";
+                self.losses.report(&id.name, what);
+            }
+        }
+    }
+
     /// A tree that has neither a root nor a checkpoint has nothing to continue, and can be founded again.
     fn needs_repair(&self, id: &CouncilId) -> bool {
         let is_stuck = |council: &Council<NodeId>| {

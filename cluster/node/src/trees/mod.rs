@@ -111,6 +111,7 @@ impl PeerEvents for Trees {
     }
 
     fn fenced(&self) {
+        self.report_roots_of_minority();
         self.step_down_all();
     }
 }
