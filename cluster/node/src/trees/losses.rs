@@ -100,7 +100,9 @@ impl Trees {
     /// Reports the trees for which this node, which has been declared dead, could still commit in a minority. Half of a
     /// council is enough for that, while the other half may have continued the tree.
     pub(super) fn report_roots_of_minority(&self) {
-        if self.peers.membership.majority().spare().is_some() {
+        let majority = self.peers.membership.majority();
+        // A newcomer of the other side may have connected just now, and have made this one seem a majority.
+        if majority.spare().is_some_and(|spare| spare > 0 || majority.dead.is_empty()) {
             return;
         }
         let could_commit =
