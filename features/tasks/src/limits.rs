@@ -43,6 +43,8 @@ pub const WORKER_IDLE: Duration = Duration::from_secs(60);
 /// The most unanswered calls of one handle to a Python actor, unless its concurrency is higher.
 /// Further ones wait.
 pub const ACTOR_CALLS_MAX: usize = 1_024;
+/// A call of `mobula.ray` that has met a crash waits this long to learn that its actor has ended for good.
+pub const ACTOR_END_WAIT: Duration = Duration::from_secs(1);
 /// The driver is told if only the calls of an ended sender keep a Python actor alive after this time.
 pub const KEPT_ALIVE_NOTICE_AFTER: Duration = Duration::from_secs(10);
 /// A larger state of a Python actor is kept as a file, and its checkpoint has only the digest.

@@ -63,8 +63,11 @@ class ActorDiedError(RayActorError):
     """The actor ended before it answered, or its constructor failed."""
 
 
-class ActorUnavailableError(RayActorError):
-    """Never raised, because calls wait for an actor that restarts."""
+class ActorUnavailableError(ActorDiedError):
+    """The call met a crash, and may have run. The actor is being restarted, and later calls wait for that.
+
+    Unlike Ray's, it is also an `ActorDiedError`, which programs for earlier releases catch here.
+    """
 
 
 class AsyncioActorExit(RayError):
@@ -151,6 +154,8 @@ class _ConstructorFailed(Exception):
     """Tells the exception of a constructor, which all calls of the actor raise, from that of a method."""
 
 
+# The node ends the error of a call so if its actor goes on.
+_IS_RESTARTED = "; the actor is being restarted"
 _EQUIVALENTS: dict[type, type[RayError]] = {
     errors.ActorDiedError: ActorDiedError,
     errors.EnvError: RuntimeEnvSetupError,
@@ -177,7 +182,8 @@ def _translated(error: Exception, name: str, *, is_task: bool = True) -> Excepti
         return (TaskUnschedulableError if is_task else ActorUnschedulableError)(*error.args)
     if type(error) not in _EQUIVALENTS:
         return error
-    own = _EQUIVALENTS[type(error)](_reworded(str(error)))
+    kind = ActorUnavailableError if str(error).endswith(_IS_RESTARTED) else _EQUIVALENTS[type(error)]
+    own = kind(_reworded(str(error)))
     # For Ray, these are exceptions in the task: it was interrupted, or could not read an argument.
     if isinstance(own, TaskCancelledError) or (is_task and isinstance(own, ActorDiedError)):
         return _task_error(name, f"{type(own).__name__} in {name}: {own}", own)

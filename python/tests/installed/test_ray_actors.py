@@ -352,6 +352,39 @@ class Ends(WithNode):
         self.assertRaises(RayActorError, get, log.add.remote("late"))
         eventually(lambda: state_of(log._actor_id.hex())["state"] == "DEAD")
 
+    def test_a_call_that_meets_a_crash_tells_whether_its_actor_is_restarted(self):
+        def error_of_a_crash(log):
+            with self.assertRaises(ActorDiedError) as caught:
+                get(inside(log, os._exit, 1))
+            return type(caught.exception)
+
+        for lifetime in (None, "detached"):
+            log = log_class(max_restarts=1, lifetime=lifetime).remote()
+            self.assertIs(error_of_a_crash(log), ray.exceptions.ActorUnavailableError)
+            self.assertIs(error_of_a_crash(log), ActorDiedError)
+        self.assertIs(error_of_a_crash(log_class().remote()), ActorDiedError)
+
+    def test_an_actor_whose_constructor_keeps_crashing_ends_with_its_last_handle(self):
+        """TA-4"""
+
+        @ray.remote(max_restarts=-1)
+        class Model:
+            def __init__(self, folder):
+                crash_once(folder / "crashed")
+                (folder / "restarted").touch()
+                os._exit(1)
+
+        model = Model.options(name="model").remote(self.folder)
+        eventually((self.folder / "restarted").exists)
+        self.assertIn("model", ray.util.list_named_actors())
+        del model
+        eventually(lambda: "model" not in ray.util.list_named_actors())
+
+    def test_an_actor_serves_calls_after_a_crash_of_its_first_constructor(self):
+        methods = {"__init__": lambda _, marker: crash_once(marker)}
+        model = ray.remote(max_restarts=1)(type("Model", (), methods)).remote(self.folder / "crashed")
+        self.assertTrue(get(model.__ray_ready__.remote()))
+
     def test_kill_can_allow_a_restart(self):
         log = log_class(max_restarts=1, max_task_retries=-1).remote()
         pid = get(inside(log, os.getpid))

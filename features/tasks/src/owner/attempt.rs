@@ -6,12 +6,15 @@ use mobula_actors::{CallError, DEADLINE_MAX, Lost};
 
 use super::Owner;
 use super::cell::Source;
+use super::handle::Handle;
 use super::placing::Plan;
 use super::scheduler::ScheduleSlot;
 use crate::error::TaskError;
+use crate::limits::ACTOR_END_WAIT;
 use crate::ordered::Ordered;
 use crate::protocol::{
-    Assignment, AttemptId, CancelMode, Finished, LeaseMsg, LeaseRef, Report, Request, is_permanent,
+    Assignment, AttemptId, CancelMode, Finished, LeaseMsg, LeaseRef, REJOIN_PAUSE, Report, Request,
+    is_permanent,
 };
 use crate::schedule::retry::Loss;
 use crate::value::{Data, Value};
@@ -105,6 +108,19 @@ impl Attempt {
             _ => {}
         }
         outcome
+    }
+
+    /// Whether the actor goes on after the run that has lost this attempt. Its constructor may take long,
+    /// so an actor that has not ended in time counts as restarting.
+    pub(super) async fn is_actor_restarted(&mut self, actor: Handle) -> bool {
+        let Self { owner, lease, .. } = self;
+        let next_run = async {
+            while owner.join(&actor).await?.secret == lease.secret {
+                tokio::time::sleep(REJOIN_PAUSE).await;
+            }
+            Ok::<_, TaskError>(())
+        };
+        !matches!(tokio::time::timeout(ACTOR_END_WAIT, next_run).await, Ok(Err(_)))
     }
 
     fn lost_on_node(&self, why: &str) -> Outcome {

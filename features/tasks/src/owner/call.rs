@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use mobula_actors::demand::Mark;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -17,6 +18,9 @@ use crate::error::TaskError;
 use crate::protocol::{Finished, Referent, WAS_KILLED};
 use crate::schedule::retry::{Loss, Losses};
 use crate::stats::{Phase, Progress};
+
+/// How the error of a call ends if its actor goes on. `mobula.ray` compares this text.
+const IS_RESTARTED: &str = "; the actor is being restarted";
 
 pub(super) struct Call {
     pub(super) recipe: Recipe,
@@ -81,7 +85,8 @@ impl Call {
                 outcome = attempt.outcome(&self.recipe.plan.name) => {
                     // This tells the process to close the channel.
                     drop(self);
-                    return successor.await.ok().flatten().map_or(Next::Nothing, |call| call.conclude(outcome, actor));
+                    let Ok(Some(call)) = successor.await else { return Next::Nothing };
+                    return call.conclude(outcome, &mut attempt, actor).await;
                 }
                 call = &mut successor => match call {
                     Ok(Some(call)) => self = call,
@@ -101,7 +106,7 @@ impl Call {
             outcome = attempt.outcome(&self.recipe.plan.name) => outcome,
             () = self.recipe.result.cancelled() => return Next::Nothing,
         };
-        self.conclude(outcome, actor)
+        self.conclude(outcome, &mut attempt, actor).await
     }
 
     pub(super) fn fail(self, error: TaskError) -> Next {
@@ -113,13 +118,27 @@ impl Call {
         Box::new(Self { recipe, losses: Losses::default(), progress, successor: None, _admission })
     }
 
-    fn conclude(mut self: Box<Self>, outcome: Outcome, actor: &Mutex<Handle>) -> Next {
+    async fn conclude(
+        mut self: Box<Self>,
+        outcome: Outcome,
+        attempt: &mut Attempt,
+        actor: &Mutex<Handle>,
+    ) -> Next {
+        // Only `mobula.ray` sets this mark on calls. Ray has another error for an actor that restarts.
+        let tells_of_restart = matches!(outcome, Outcome::Lost(..))
+            && self.recipe.plan.class.demand.is_marked(Mark::Lenient);
         let may_resume =
             matches!(outcome, Outcome::InputLost(_)) && self.recipe.plan.concurrency > 1;
-        let Some(finished) = self.end_of(outcome, actor) else {
+        let Some(mut finished) = self.end_of(outcome, actor) else {
             self.progress.enter(Phase::Room);
             return Next::Back { call: self, may_resume };
         };
+        if tells_of_restart && let Err(TaskError::ActorDied(why)) = &mut finished.result {
+            let actor = actor.lock().clone();
+            if Box::pin(attempt.is_actor_restarted(actor)).await {
+                why.push_str(IS_RESTARTED);
+            }
+        }
         self.finish(finished)
     }
 

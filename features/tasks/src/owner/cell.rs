@@ -58,6 +58,8 @@ struct State {
     cancel_mode: CancelMode,
     /// For an actor, the last crash among the other children of its supervisor.
     sibling_crash: Option<Arc<String>>,
+    /// For an actor of `mobula.ray` that can restart, whether one of its runs has crashed.
+    has_crashed: bool,
     /// For a call, kept while it is both unfinished and wanted.
     waiter: Option<Waiter>,
     is_unwanted: bool,
@@ -164,6 +166,15 @@ impl Source {
 
     pub(crate) fn set_sibling_crash(&self, crash: Option<Arc<String>>) {
         self.cell.state.lock().sibling_crash = crash;
+    }
+
+    pub(crate) fn note_crash(&self) {
+        self.cell.update(|state| state.has_crashed = true);
+    }
+
+    /// Waits until a crash is noted.
+    pub(crate) async fn crashed(&self) {
+        self.cell.until(|state| state.has_crashed.then_some(())).await;
     }
 
     /// Waits until the cell holds an error.

@@ -171,6 +171,14 @@ impl Handle {
             Self::Remote(_) => std::future::pending().await,
         }
     }
+
+    /// Waits until this node has noted a crash of the actor.
+    pub(crate) async fn crashed_here(&self) {
+        match self {
+            Self::Local(source) => source.crashed().await,
+            Self::Remote(_) => std::future::pending().await,
+        }
+    }
 }
 
 impl Input {

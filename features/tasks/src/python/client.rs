@@ -233,7 +233,15 @@ impl Client {
     fn watch(&mut self, id: u64, result: Handle) {
         let outbox = self.outbox.clone();
         self.requests.spawn(async move {
-            match outbox.owner.resolve(&result, 0).await {
+            let resolved = tokio::select! {
+                biased;
+                resolved = outbox.owner.resolve(&result, 0) => resolved,
+                // This wait must not keep an actor alive whose constructor always crashes (TA-4).
+                () = result.crashed_here() => {
+                    Err(TaskError::ActorDied("it has crashed in its constructor".into()))
+                }
+            };
+            match resolved {
                 Ok((_, Referent::Value(Value { data: Data::Inline(bytes), tokens })))
                     if tokens.is_empty() =>
                 {

@@ -10,10 +10,13 @@
 //! - **TA-2** When one member of a group ends for good, all do.
 //! - **TA-3** An exception in the first constructor of a child ends the supervisor with all
 //!   children.
+//! - **TA-4** The creator's wait for the constructor keeps an actor alive. For one of `mobula.ray`, that wait
+//!   ends with the first crash, because its restarts may have no limit.
 
 use std::sync::Arc;
 
 use futures::future::join_all;
+use mobula_actors::demand::Mark;
 use mobula_actors::id::Epoch;
 use mobula_actors::{Exit, SpawnBoxed};
 use mobula_node::{WeakNode, extension};
@@ -245,6 +248,9 @@ impl AttachedSupervisor {
                 // The supervisor restarts the child, or gives up and then needs this cause.
                 _ if exit.is_abnormal() => {
                     *ends.last_crash.lock() = Some(no_restart());
+                    if plan.class.demand.is_marked(Mark::Lenient) {
+                        ends.locations[index].note_crash();
+                    }
                     return;
                 }
                 _ => return,
