@@ -106,6 +106,23 @@ fn a_deploy_and_a_rollback_reach_every_node_under_all_faults() {
 }
 
 #[test]
+fn a_host_of_keys_that_stops_reports_their_loss_only_if_it_is_cut_off() {
+    const REPORT: &str = "this node stops while most nodes are dead or cut off";
+    Simulation::new().seeds(0..2).repeat_first(0).run(async |cluster| {
+        let nodes = add_nodes(cluster, 4, &Subject::Keys.program()).await;
+        let ledger = Ledger::open(cluster, Subject::Keys.books()).await;
+        cluster.drain(&nodes[3]).await;
+        assert!(!ledger.has_report(REPORT));
+
+        let _outage = cluster.silence(&nodes[..1]);
+        eventually(async || nodes[0].majority().reachable == 1).await;
+        ledger.book_all(&nodes[0]).await;
+        cluster.drain(&nodes[0]).await;
+        assert!(ledger.has_report(REPORT));
+    });
+}
+
+#[test]
 #[should_panic(expected = "the program runs without a connection")]
 fn a_host_of_keys_that_starts_late_is_really_cut_off() {
     Simulation::new().seeds(0..4).run(async |cluster| {

@@ -316,6 +316,20 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
     }
 
     async fn stop(&self) {
+        // A host with `Wait` has confirmed nothing in a minority, and reports that minority itself.
+        let is_at_risk =
+            |shards: &&Arc<Shards<A>>| !shards.majority.is_lost() && !shards.switch.has_switched();
+        let shards = self.shards.get().filter(is_at_risk);
+        let node = shards.and_then(|shards| shards.directory.node());
+        if node.is_some_and(|node| node.majority().spare().is_none())
+            && let keys @ 1.. = self.share().keys
+        {
+            tracing::error!(
+                target: "mobula::keyed", kind = A::NAME, keys,
+                "this node stops while most nodes are dead or cut off, so its keys go back to older copies or \
+                 start with empty state: restore the majority before you stop a host, or give the kind the option `journal`"
+            );
+        }
         self.activations.stop().await;
     }
 }

@@ -201,6 +201,11 @@ impl<'a> Ledger<'a> {
         join_all(self.books.places().into_iter().map(|place| self.book(node, place))).await;
     }
 
+    /// Whether a node has logged an error with these words.
+    pub(crate) fn has_report(&self, words: &str) -> bool {
+        self.logs.lines().iter().any(|line| line.text.contains(words))
+    }
+
     /// Books an entry in each account, and returns what the accounts then have.
     async fn read_all(&self) -> Vec<(Place, Vec<Entry>)> {
         if self.books.has_tree() {
