@@ -31,7 +31,7 @@ const PACKAGES: [&str; 10] = [
     "opencv-python-headless",
     "polars",
     "pyarrow",
-    "ray[data]>=2,<3",
+    "ray[data]==2.61.*",
     "tokenizers<1",
 ];
 
@@ -39,7 +39,7 @@ const TORCH_PACKAGES: [&str; 5] = [
     "cloudpickle",
     "opencv-python-headless",
     "pyarrow",
-    "ray[data]>=2,<3",
+    "ray[data]==2.61.*",
     "sentence-transformers",
 ];
 

@@ -98,7 +98,7 @@ impl Who {
             Self::Monarch => python_with("monarch", &["torchmonarch==0.7.0", UVLOOP]),
             Self::Xoscar => python_with("xoscar", &["xoscar==0.12.2", UVLOOP]),
             Self::Dask => python_with("dask", &["distributed"]),
-            _ => python_with("tasks", &["ray>=2,<3", "cloudpickle", "numpy", "pandas", UVLOOP]),
+            _ => python_with("tasks", &["ray==2.61.*", "cloudpickle", "numpy", "pandas", UVLOOP]),
         }
     }
 }
