@@ -2,7 +2,7 @@
 //! internal to Mobula and carries no promise of stability.
 //!
 //! A kind in a journal is routed and handed over like any other. But the journal takes the place of the backup: a
-//! key is [held](hold) there while it is in use, and leaves memory when it sleeps. [`switch`] says when that begins.
+//! key is held there while it is in use, and leaves memory when it sleeps. `switch` says when that begins.
 
 mod hold;
 mod record;
