@@ -2,8 +2,9 @@
 
 use mobula_actors::{CallError, Why};
 use mobula_supervision::{ChildState, Strategy, TreeError};
+use tokio::time::timeout;
 
-use crate::probe::{Bench, ProbeMsg, child, get, secs};
+use crate::probe::{Bench, Log, ProbeMsg, child, get, secs};
 
 const CHILDREN: usize = 16;
 const ROUNDS: usize = 100;
@@ -57,9 +58,17 @@ async fn storm(strategy: Strategy) {
         let answer = reference.call(ProbeMsg::Get).await;
         assert_eq!(answer.unwrap_err(), CallError::Rejected(Why::Stopped));
     }
-    let log = bench.log.take();
-    let count = |what: &str| log.iter().filter(|line| line.ends_with(what)).count();
-    assert_eq!(count(" up"), count(" gone"));
+    timeout(secs(100), all_are_gone(&bench.log)).await.expect("a state was never dropped");
+}
+
+/// A supervisor does not wait for a start that it has cancelled, so that run may end a moment later.
+async fn all_are_gone(log: &Log) {
+    let mut lines = log.take();
+    let count = |lines: &[String], what| lines.iter().filter(|line| line.ends_with(what)).count();
+    while count(&lines, " up") != count(&lines, " gone") {
+        tokio::task::yield_now().await;
+        lines.extend(log.take());
+    }
 }
 
 /// Messages of the storm may still end runs; eventually the child runs and answers.
