@@ -22,6 +22,8 @@ pub(crate) const REJOIN_PAUSE: Duration = Duration::from_millis(20);
 
 /// How the cause ends if the process of an actor was ended from outside.
 pub(crate) const WAS_KILLED: &str = "was killed";
+/// How the error of a call ends unless its actor is known to have ended. `mobula.ray` compares this text.
+pub(crate) const MAY_COME_BACK: &str = "; the actor may come back";
 /// The cause that a weak handle gets once its actor is no longer needed. Other nodes compare this text.
 pub(crate) const LAST_HANDLE: &str = "it has ended with its last handle";
 

@@ -64,10 +64,14 @@ class ActorDiedError(RayActorError):
 
 
 class ActorUnavailableError(ActorDiedError):
-    """The call met a crash, and may have run. The actor is being restarted, and later calls wait for that.
+    """The call met a crash, and may have run. The actor may come back, and later calls wait for that.
 
     Unlike Ray's, it is also an `ActorDiedError`, which programs for earlier releases catch here.
     """
+
+
+class UserCodeException(RayError):
+    """A function of a dataset has raised an exception. The error is also a `RayTaskError` of that class."""
 
 
 class AsyncioActorExit(RayError):
@@ -154,8 +158,8 @@ class _ConstructorFailed(Exception):
     """Tells the exception of a constructor, which all calls of the actor raise, from that of a method."""
 
 
-# The node ends the error of a call so if its actor goes on.
-_IS_RESTARTED = "; the actor is being restarted"
+# The node ends the error of a call so unless its actor is known to have ended.
+_MAY_COME_BACK = "; the actor may come back"
 _EQUIVALENTS: dict[type, type[RayError]] = {
     errors.ActorDiedError: ActorDiedError,
     errors.EnvError: RuntimeEnvSetupError,
@@ -182,7 +186,7 @@ def _translated(error: Exception, name: str, *, is_task: bool = True) -> Excepti
         return (TaskUnschedulableError if is_task else ActorUnschedulableError)(*error.args)
     if type(error) not in _EQUIVALENTS:
         return error
-    kind = ActorUnavailableError if str(error).endswith(_IS_RESTARTED) else _EQUIVALENTS[type(error)]
+    kind = ActorUnavailableError if str(error).endswith(_MAY_COME_BACK) else _EQUIVALENTS[type(error)]
     own = kind(_reworded(str(error)))
     # For Ray, these are exceptions in the task: it was interrupted, or could not read an argument.
     if isinstance(own, TaskCancelledError) or (is_task and isinstance(own, ActorDiedError)):

@@ -364,6 +364,14 @@ class Ends(WithNode):
             self.assertIs(error_of_a_crash(log), ActorDiedError)
         self.assertIs(error_of_a_crash(log_class().remote()), ActorDiedError)
 
+    def test_an_actor_whose_argument_has_met_a_crash_is_dead_for_good(self):
+        lost = inside(log := log_class(max_restarts=1).remote(), os._exit, 1)
+        model = ray.remote(type("Model", (), {"__init__": lambda _, weights: None})).remote(lost)
+        with self.assertRaises(ActorDiedError) as caught:
+            get(model.__ray_ready__.remote())
+        self.assertNotIsInstance(caught.exception, ray.exceptions.ActorUnavailableError)
+        self.assertTrue(get(log.__ray_ready__.remote()))
+
     def test_an_actor_whose_constructor_keeps_crashing_ends_with_its_last_handle(self):
         """TA-4"""
 

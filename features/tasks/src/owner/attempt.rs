@@ -110,9 +110,9 @@ impl Attempt {
         outcome
     }
 
-    /// Whether the actor goes on after the run that has lost this attempt. Its constructor may take long,
-    /// so an actor that has not ended in time counts as restarting.
-    pub(super) async fn is_actor_restarted(&mut self, actor: Handle) -> bool {
+    /// Returns false if the actor turns out to have ended with the run that has lost this attempt. The wait
+    /// is short, because a constructor or the verdict on a node may take long.
+    pub(super) async fn may_actor_come_back(&mut self, actor: Handle) -> bool {
         let Self { owner, lease, .. } = self;
         let next_run = async {
             while owner.join(&actor).await?.secret == lease.secret {

@@ -15,12 +15,9 @@ use super::handle::{Handle, Input};
 use super::placing::Plan;
 use super::recipes::Cost;
 use crate::error::TaskError;
-use crate::protocol::{Finished, Referent, WAS_KILLED};
+use crate::protocol::{Finished, MAY_COME_BACK, Referent, WAS_KILLED};
 use crate::schedule::retry::{Loss, Losses};
 use crate::stats::{Phase, Progress};
-
-/// How the error of a call ends if its actor goes on. `mobula.ray` compares this text.
-const IS_RESTARTED: &str = "; the actor is being restarted";
 
 pub(super) struct Call {
     pub(super) recipe: Recipe,
@@ -126,6 +123,7 @@ impl Call {
     ) -> Next {
         // Only `mobula.ray` sets this mark on calls. Ray has another error for an actor that restarts.
         let tells_of_restart = matches!(outcome, Outcome::Lost(..))
+            && self.recipe.replacements == 0
             && self.recipe.plan.class.demand.is_marked(Mark::Lenient);
         let may_resume =
             matches!(outcome, Outcome::InputLost(_)) && self.recipe.plan.concurrency > 1;
@@ -135,8 +133,8 @@ impl Call {
         };
         if tells_of_restart && let Err(TaskError::ActorDied(why)) = &mut finished.result {
             let actor = actor.lock().clone();
-            if Box::pin(attempt.is_actor_restarted(actor)).await {
-                why.push_str(IS_RESTARTED);
+            if Box::pin(attempt.may_actor_come_back(actor)).await {
+                why.push_str(MAY_COME_BACK);
             }
         }
         self.finish(finished)

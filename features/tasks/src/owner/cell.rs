@@ -58,8 +58,8 @@ struct State {
     cancel_mode: CancelMode,
     /// For an actor, the last crash among the other children of its supervisor.
     sibling_crash: Option<Arc<String>>,
-    /// For an actor of `mobula.ray` that can restart, whether one of its runs has crashed.
-    has_crashed: bool,
+    /// For an actor of `mobula.ray` that can restart, the cause of its last crash.
+    crash: Option<Arc<String>>,
     /// For a call, kept while it is both unfinished and wanted.
     waiter: Option<Waiter>,
     is_unwanted: bool,
@@ -168,13 +168,13 @@ impl Source {
         self.cell.state.lock().sibling_crash = crash;
     }
 
-    pub(crate) fn note_crash(&self) {
-        self.cell.update(|state| state.has_crashed = true);
+    pub(crate) fn note_crash(&self, cause: String) {
+        self.cell.update(|state| state.crash = Some(Arc::new(cause)));
     }
 
-    /// Waits until a crash is noted.
-    pub(crate) async fn crashed(&self) {
-        self.cell.until(|state| state.has_crashed.then_some(())).await;
+    /// Waits until a crash is noted, and returns its cause.
+    pub(crate) async fn crashed(&self) -> Arc<String> {
+        self.cell.until(|state| state.crash.clone()).await
     }
 
     /// Waits until the cell holds an error.

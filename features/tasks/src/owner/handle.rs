@@ -172,8 +172,8 @@ impl Handle {
         }
     }
 
-    /// Waits until this node has noted a crash of the actor.
-    pub(crate) async fn crashed_here(&self) {
+    /// Waits until this node has noted a crash of the actor, and returns its cause.
+    pub(crate) async fn crashed_here(&self) -> Arc<String> {
         match self {
             Self::Local(source) => source.crashed().await,
             Self::Remote(_) => std::future::pending().await,

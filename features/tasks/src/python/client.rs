@@ -237,8 +237,8 @@ impl Client {
                 biased;
                 resolved = outbox.owner.resolve(&result, 0) => resolved,
                 // This wait must not keep an actor alive whose constructor always crashes (TA-4).
-                () = result.crashed_here() => {
-                    Err(TaskError::ActorDied("it has crashed in its constructor".into()))
+                cause = result.crashed_here() => {
+                    Err(TaskError::ActorDied(format!("its first start has crashed: {cause}")))
                 }
             };
             match resolved {

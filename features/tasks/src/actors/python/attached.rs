@@ -34,7 +34,7 @@ use crate::owner::Owner;
 use crate::owner::cell::{Publisher, Source};
 use crate::owner::handle::Input;
 use crate::owner::placing::describe;
-use crate::protocol::{Ending, LAST_HANDLE, LeaseMsg, Referent, Supervised};
+use crate::protocol::{Ending, LAST_HANDLE, LeaseMsg, MAY_COME_BACK, Referent, Supervised};
 use crate::stats::{Phase, Progress};
 
 /// Starts a supervisor, and returns a source for each child. It stops when all of them are dropped.
@@ -133,7 +133,13 @@ impl AttachedSupervisor {
         let mut children = Vec::new();
         for wanted in &self.wanted {
             let mut inputs = Vec::from_iter(wanted.inputs.iter().cloned().map(Input::new));
-            self.owner.values(&mut inputs).await?;
+            self.owner.values(&mut inputs).await.map_err(|error| match error {
+                // This becomes the error of an actor that never starts.
+                TaskError::ActorDied(why) => {
+                    TaskError::ActorDied(why.trim_end_matches(MAY_COME_BACK).into())
+                }
+                error => error,
+            })?;
             let inputs = wanted.inputs.iter().map(|input| self.owner.export(input));
             let origin = Origin::Attached {
                 creator: self.owner.here(),
@@ -249,7 +255,7 @@ impl AttachedSupervisor {
                 _ if exit.is_abnormal() => {
                     *ends.last_crash.lock() = Some(no_restart());
                     if plan.class.demand.is_marked(Mark::Lenient) {
-                        ends.locations[index].note_crash();
+                        ends.locations[index].note_crash(cause_of(&node, exit));
                     }
                     return;
                 }
