@@ -368,6 +368,26 @@ ray_tests() {
     ray_programs ray run.py ray "$RAY_SOURCE/python/ray/tests"
 }
 
+ray_data_tests() {
+    has_ray_source ray_data_tests || return 0
+    environment python3 ray_data pytest pytest-timeout pytest-lazy-fixtures fsspec pandas pillow pyarrow requests
+    ray_programs ray_data run.py ray_data "$RAY_SOURCE/python/ray/data/tests"
+}
+
+# The version of Ray is that of `benches/rivals`. Its joins need Polars.
+ray_data_comparison() {
+    environment python3 with_ray 'ray[data,train]==2.61.*' pillow polars
+    local versions
+    mapfile -t versions < <(inside with_ray pip freeze | grep -iE '^(numpy|pandas|pillow|pyarrow)==')
+    environment python3 comparison "${versions[@]}"
+    ray_programs comparison data_comparison/compare.py "$target/environments/with_ray/bin/python"
+}
+
+ray_large_data() {
+    environment python3 large_data pytest duckdb pandas psutil pyarrow
+    ray_programs large_data run.py large_data tests/ray_programs -s
+}
+
 ray_guides() {
     has_ray_source ray_guides && has_micromamba ray_guides PyTorch || return 0
     environment_with_pytorch guides bayesian-optimization fastapi hyperopt keras matplotlib optuna pandas requests \

@@ -1,12 +1,16 @@
 """Runs another project's own tests, unchanged, on `mobula.ray`. docs/reference/ray.md says what to install.
 
-    python tests/ray_programs/run.py ray|verl|xgboost_ray|modin|small|flaml|tuning FOLDER [pytest's arguments]
+    python tests/ray_programs/run.py SUITE FOLDER [pytest's arguments]
 
-FOLDER has the project's tests: its unpacked source, or the `site-packages` into which it was installed.
-For the last three it is the folder of this file. For Ray it is `python/ray/tests` of its source, and
-RAY_TESTS can name other files there, as in "failure generators". The tests run in a network namespace that
-has only loopback. The exit code is 0 if exactly those fail that failures.txt lists. Those that it calls not
-applicable are not run.
+SUITE is ray, ray_data, verl, xgboost_ray, modin, small, flaml, tuning or large_data. FOLDER has the project's
+tests: its unpacked source, or the `site-packages` into which it was installed. For the last four it is the
+folder of this file. For Ray it is `python/ray/tests` of its source, and RAY_TESTS can name other files there,
+as in "failure generators". For Ray Data it is `python/ray/data/tests`. The tests run in a network namespace
+that has only loopback. The exit code is 0 if exactly those fail that failures.txt lists. Those that it calls
+not applicable are not run.
+
+If PYTHON_WITH_RAY names the Python of an environment with Ray, the tests of Ray Data run on that instead,
+also those that failures.txt calls not applicable. That shows which of them Ray itself fails.
 """
 
 import os
@@ -21,10 +25,13 @@ import pytest
 
 RAY_TESTS = """basic basic_2 actor asyncio cancel wait serialization actor_pool queue streaming_generator
     placement_group"""
+RAY_DATA_TESTS = """map consumption iterator all_to_all sort split union zip formats csv json parquet
+    text binary image numpy pandas"""
 # A test of Ray that takes longer counts as a hang.
 RAY_TIMEOUT_S = 180
 SUITES = {
     "ray": [f"test_{name}.py" for name in os.environ.get("RAY_TESTS", RAY_TESTS).split()],
+    "ray_data": [f"test_{name}.py" for name in os.environ.get("RAY_TESTS", RAY_DATA_TESTS).split()],
     "verl": ["tests/single_controller/test_*cpu.py"],
     "xgboost_ray": [
         "xgboost_ray/tests/test_end_to_end.py",
@@ -34,6 +41,7 @@ SUITES = {
     "small": ["small_programs.py"],
     "flaml": ["flaml_programs.py"],
     "tuning": ["tuning_programs.py"],
+    "large_data": ["large_data.py"],
 }
 # Of Modin's tests, those run whose name has a CRC-32 that this divides.
 MODIN_SAMPLE = 20
@@ -57,11 +65,13 @@ VARIABLES = {
     "PREFECT_HOME": "prefect",
     "PREFECT_SERVER_ANALYTICS_ENABLED": "false",
     "PREFECT_SERVER_EPHEMERAL_STARTUP_TIMEOUT_SECONDS": "300",
+    "RAY_worker_niceness": "0",
     "VERL_USE_EXTERNAL_PLUGINS": "none",
     "WANDB_MODE": "disabled",
 }
 INSIDE = "RAY_PROGRAMS_INSIDE"
 NOT_APPLICABLE = "# Not applicable"
+PYTHON_WITH_RAY = os.environ.get("PYTHON_WITH_RAY")
 
 
 class Tally:
@@ -93,24 +103,13 @@ class Tally:
 
 def isolate(suite, folder, *arguments):
     """Starts this program again, without a network and with `import ray`."""
-    program = [
-        sys.executable,
-        "-m",
-        "mobula.ray",
-        os.path.abspath(__file__),
-        suite,
-        os.path.abspath(folder),
-    ]
-    namespace = ["unshare", "--net", *["--map-root-user"] * (os.geteuid() != 0)]
-    command = [
-        *namespace,
-        "sh",
-        "-c",
-        'ip link set lo up && exec "$@"',
-        "sh",
-        *program,
-        *arguments,
-    ]
+    if PYTHON_WITH_RAY:
+        python = [Path(__file__).resolve().parents[2] / "benches/rivals/isolated", PYTHON_WITH_RAY]
+    else:
+        namespace = ["unshare", "--net", *["--map-root-user"] * (os.geteuid() != 0)]
+        shell = ["sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+        python = [*namespace, *shell, sys.executable, "-m", "mobula.ray"]
+    command = [*python, os.path.abspath(__file__), suite, os.path.abspath(folder), *arguments]
     with tempfile.TemporaryDirectory() as scratch:
         return subprocess.run(command, cwd=scratch, env={**os.environ, **VARIABLES, INSIDE: "1"}).returncode
 
@@ -133,7 +132,7 @@ def run(suite, folder, *arguments):
     files = [str(path) for pattern in SUITES[suite] for path in sorted(Path(folder).glob(pattern))]
     if not files:
         sys.exit(f"{folder} has no {SUITES[suite][0]}")
-    failing, left_out = listed_failures()
+    failing, left_out = (set(), set()) if PYTHON_WITH_RAY else listed_failures()
     tally = Tally(MODIN_SAMPLE if suite == "modin" else 1, left_out)
     options = [
         "-q",
@@ -144,15 +143,27 @@ def run(suite, folder, *arguments):
         "-pno:cacheprovider",
     ]
     options += MODIN_SETTINGS if suite == "modin" else []
-    options += ["--noconftest", "-pray_support", f"--timeout={RAY_TIMEOUT_S}"] if suite == "ray" else []
+    if suite in ("ray", "ray_data"):
+        options += ["--noconftest", f"-p{suite}_support", f"--timeout={RAY_TIMEOUT_S}"]
     pytest.main([*options, "--disable-warnings", *arguments, *files], plugins=[tally])
     counts = ", ".join(f"{count} {outcome}" for outcome, count in Counter(tally.outcomes.values()).items())
     print(f"{suite}: ran {len(tally.outcomes)} of {tally.collected} tests: {counts}")
+    if suite == "ray_data":
+        print(share_of_functions(tally.outcomes))
     failed = {name for name, outcome in tally.outcomes.items() if outcome == "failed"}
     surprises = failed ^ {name for name in tally.outcomes if is_among(name, failing)}
     for name in sorted(surprises):
         print(f"{'fails, but is not' if name in failed else 'does not fail, but is'} in failures.txt: {name}")
     return int(bool(surprises) or not tally.outcomes)
+
+
+def share_of_functions(outcomes):
+    """A function passes if none of its variants fails."""
+    ran, failed = (
+        {name.partition("[")[0] for name, outcome in outcomes.items() if outcome in wanted}
+        for wanted in (["passed", "failed"], ["failed"])
+    )
+    return f"{len(ran - failed)} of {len(ran)} applicable functions pass"
 
 
 if __name__ == "__main__":
