@@ -69,7 +69,8 @@ mod features {
         test_environments test_joblib test_launched test_libraries test_llama test_llm test_manual
         test_keyed_journal test_lakes
         test_manual_runner test_mcp test_mistakes test_operating test_placement test_post_training
-        test_ray test_ray_actors test_ray_command test_ray_data test_ray_scheduling test_ray_tasks test_ray_train
+        test_ray test_ray_actors test_ray_command test_ray_data test_ray_data_files test_ray_data_stages
+        test_ray_scheduling test_ray_tasks test_ray_train
         test_ray_serve test_ray_tune test_ray_utilities test_released test_sweeps
         test_research test_restart_limits test_served_classes test_served_types test_services_on_cluster test_serving
         test_s3_credentials test_shortcuts test_sql test_streams test_streams_declared test_streams_generated

@@ -89,7 +89,10 @@ EXAMPLES = tuple(
     "accounts agents carts chat_room counter digits fraud fraud_stream payments photos service shop "
     "tutorial".split()
 )
-TRAINING_MODULES = "dask joblib libraries ray_data ray_train ray_tune sweeps training training_moves".split()
+TRAINING_MODULES = (
+    "dask joblib libraries ray_data ray_data_files ray_data_stages ray_train ray_tune sweeps training "
+    "training_moves".split()
+)
 RIVALS = [f"rivals-{name}" for name in ("data", "durable", "harness", "serve", "streams", "tasks")]
 
 QUICK_FEATURES = "cli cuda fuzz keyed mdns operate ractor relay tasks test-util".split()

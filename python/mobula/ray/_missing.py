@@ -23,8 +23,12 @@ INSTEAD = {
     "integration": "`tune.report` in a callback of that library",
     "integrations": "a `tune.logger.LoggerCallback` that calls that library",
     "is_canceled": "an `async` method, which gets `asyncio.CancelledError`",
+    "iter_tf_batches": "`iter_batches`, with `tf.data.Dataset.from_generator`",
+    "llm": "`map_batches` with a class that loads the model, or calls a server of `mobula llm`",
     "logger": "a `tune.logger.LoggerCallback` of your own, or `ResultGrid.get_dataframe`",
     "multiplexed": "a deployment for each model",
+    "preprocessor": "a transformer of scikit-learn in `map_batches`",
+    "preprocessors": "a transformer of scikit-learn in `map_batches`",
     "rllib": "a library that needs only Ray Core, such as verl, or actors of your own",
     "sample": "`uniform`, `choice` or `sample_from`",
     "schedulers": "`ASHAScheduler`, `HyperBandScheduler` or `MedianStoppingRule`",
@@ -32,6 +36,7 @@ INSTEAD = {
     "serve": "`mobula.serving`",
     "stopper": "a `Stopper` of your own",
     "suggest": "`ray.tune.search`, which is its present name",
+    "to_tf": "`iter_batches`, with `tf.data.Dataset.from_generator`",
     "workflow": "`mobula.durable`",
 }
 

@@ -10,14 +10,10 @@ from pathlib import Path
 import pyarrow as pa
 from mobula.ray import data
 from mobula.ray.data.aggregate import Count, Max, Sum
+from mobula.ray.data.datasource import Partitioning
 
 NAMES = ["ant", "bee", "Zoë", "it's", None]
 BIG = 2**60 + 1
-PASSES = {
-    "map": lambda it: it.map(lambda row: row),
-    "numpy": lambda it: it.map_batches(lambda batch: batch),
-    "pandas": lambda it: it.map_batches(lambda frame: frame, batch_format="pandas"),
-}
 JOINS = {"inner": "inner", "left_outer": "left", "right_outer": "right", "full_outer": "outer"}
 
 
@@ -42,7 +38,7 @@ def repeated(frame):
 
 
 def hidden(table):
-    """Moves `v` into values that conversions to Python, numpy or pandas could change."""
+    """Moves `v` into values that a conversion to pandas could change."""
     values = [None if it % 7 == 0 else BIG + it for it in table["v"].to_pylist()]
     times = pa.array([BIG + it for it in table["v"].to_pylist()], pa.timestamp("ns", "Asia/Tokyo"))
     return table.append_column("big", pa.array(values, pa.int64())).append_column("time", times)
@@ -100,7 +96,8 @@ def source(draw, folder):
                 path.mkdir(parents=True)
                 own = [row for row in rows if path.name == f"k={row['k']}"]
                 frame_of(own).drop(columns="k").to_parquet(path / "a.parquet")
-        dataset = data.read_parquet(paths, columns=["k", "s", "v"])
+        partitioning = Partitioning("hive", field_types={"k": int})
+        dataset = data.read_parquet(paths, columns=["k", "s", "v"], partitioning=partitioning)
     else:
         dataset = data.from_items(rows) if kind == "items" else data.from_pandas(frames)
         frames[0].loc[:, "v"] += 1
@@ -139,7 +136,6 @@ def steps(draw):
     """Each call on a dataset, and the same on a data frame. All keep the columns `k`, `s` and `v`."""
     count, bound, down = draw.choice([0, 3, 11, 30, 999]), draw.choice([0, 50, 90, 200]), draw.random() < 0.5
     key, extra = draw.choice("ksv"), draw_rows(draw, draw.choice([0, 5]))
-    passage = draw.choice(list(PASSES))
     total = [Sum("v", alias_name="v"), Max("k", alias_name="k")]
     return {
         **joins(draw),
@@ -159,9 +155,11 @@ def steps(draw):
             ),
             lambda it: it.assign(v=it.v + it.k),
         ),
-        f"through {passage}": (
-            lambda it: PASSES[passage](it.map_batches(hidden, batch_format="pyarrow")).map_batches(
-                recovered, batch_format="pyarrow"
+        "through pandas": (
+            lambda it: (
+                it.map_batches(hidden, batch_format="pyarrow")
+                .map_batches(lambda frame: frame, batch_format="pandas")
+                .map_batches(recovered, batch_format="pyarrow")
             ),
             lambda it: it,
         ),
@@ -210,7 +208,7 @@ def steps(draw):
             lambda it: appended(frame_of(extra), it),
         ),
         "materialize": (lambda it: it.materialize(), lambda it: it),
-        "split": (lambda it: it.split(2)[0], lambda it: it.head((len(it) + 1) // 2)),
+        "split": (lambda it: it.split(2, equal=True)[0], lambda it: it.head(len(it) // 2)),
         "split_at": (lambda it: it.split_at_indices([2, 30])[1], lambda it: it.iloc[2:30]),
     }
 

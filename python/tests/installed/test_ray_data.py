@@ -1,6 +1,7 @@
 """`ray.data`. `MOBULA_CHAINS` sets the seeds of the generated chains of calls, as in `500` or `100:200`."""
 
 import decimal
+import operator
 import os
 import random
 import subprocess
@@ -16,7 +17,7 @@ import pyarrow.parquet as pq
 import ray_data_chains
 from mobula.data import PipelineError, PipelineWarning
 from mobula.ray import data
-from mobula.ray.data.aggregate import Count, Std
+from mobula.ray.data.aggregate import AggregateFn, Count, Std
 from PIL import Image
 
 from support import TestCase
@@ -62,7 +63,7 @@ class Chains(TestCase):
 
 
 class Datasets(TestCase):
-    def test_a_killed_write_continues_after_its_finished_steps_unless_the_code_has_changed(self):
+    def test_a_killed_write_continues_after_its_finished_steps_unless_it_differs_or_overwrites(self):
         source = """
             import os, time
             from mobula.ray import data
@@ -86,11 +87,13 @@ class Datasets(TestCase):
             (calls := self.folder / "calls").write_text("")
             done = self.run_program(source.replace("FACTOR", factor).replace("MODE", repr(mode)), **variables)
             self.assertEqual(done.returncode, -9 if variables else 0, done.stderr)
+            self.assertEqual("continues a killed one" in done.stderr, not calls.read_text())
             return bool(calls.read_text())
 
         self.assertEqual([run("2", "error", KILLS="1"), run("2", "error")], [True, False])
         self.assertEqual([run("3", "append", KILLS="1"), run("5", "append")], [True, True])
         self.assertEqual(sorted(pq.read_table(self.folder / "out")["id"].to_pylist()), [0, 0, 2, 4, 5, 10])
+        self.assertEqual([run("7", "overwrite", KILLS="1"), run("7", "overwrite")], [True, True])
         self.assertEqual(list((self.folder / "out").glob(".*")), [])
 
     def test_a_join_has_the_columns_that_it_has_in_ray(self):
@@ -109,37 +112,23 @@ class Datasets(TestCase):
         self.assertRaisesRegex(PipelineError, "left_suffix", left.join(left, "inner").take)
         self.assertRaisesRegex(PipelineError, "key", left.join(left, "inner", on=("key",)).take)
 
-    def test_columns_that_pass_through_functions_keep_their_values(self):
+    def test_values_pass_through_frames_and_what_rays_other_conversions_lose_is_reported(self):
         big = [2**60 + 1, None, 3]
         columns = {
             "big": big,
-            "small": [1, None, 3],
             "float": [0.5, None, float("inf")],
             "time": pa.array(big, pa.timestamp("ns", "Asia/Tokyo")),
-            "span": pa.array(big, pa.duration("ns")),
             "money": pa.array([decimal.Decimal("1.5"), None, 2], pa.decimal128(9, 2)),
             "lists": [big, None, []],
             "struct": [{"id": it} for it in big],
-            "map": pa.array([[("a", 1)], None, []], pa.map_(pa.string(), pa.int8())),
         }
         rows = data.from_arrow(table := pa.table(columns))
-        for passage in ray_data_chains.PASSES.values():
-            rows = passage(rows)
-        self.assertEqual(rows.take_batch(batch_format="pyarrow").to_pydict(), table.to_pydict())
-        frame = data.from_arrow(table).to_pandas()
-        self.assertEqual(
-            [int(it) for it in (frame.big[0], frame.lists[0][0], frame.struct[0]["id"])], big[:1] * 3
-        )
-        self.assertEqual(frame.small.dtype, float)
-
-        def change(batch):
-            batch["float"][0], batch["struct"][0]["id"] = 7, batch["struct"][0]["id"] + 1
-            return {"float": batch["float"], "struct": batch["struct"], "time": batch["time"] + 1}
-
-        moved = data.from_arrow(table).repartition(1).map_batches(change)
-        first = moved.map(lambda row: {**row, "copy": row["time"]}).sort("float", descending=True).take()[1]
-        time = pd.Timestamp(2**60 + 2, tz="Asia/Tokyo")
-        self.assertEqual(first, {"float": 7, "struct": {"id": 2**60 + 2}, "time": time, "copy": time})
+        passed = rows.map_batches(lambda frame: frame, batch_format="pandas")
+        self.assertEqual(passed.take_batch(batch_format="pyarrow").to_pydict(), table.to_pydict())
+        self.assertWarnsRegex(PipelineWarning, "`big` are rounded", rows.take_batch)
+        with self.assertWarnsRegex(PipelineWarning, "lose their zone"):
+            times = data.from_items([pd.Timestamp("2024-02-01 09:00", tz="Asia/Tokyo")])
+        self.assertEqual(times.take(), [{"item": pd.Timestamp("2024-02-01")}])
 
     def test_values_are_taken_as_they_are_at_the_handover(self):
         frame, array, row = pd.DataFrame({"v": [1]}), np.ones(1, int), {}
@@ -152,25 +141,6 @@ class Datasets(TestCase):
         self.assertEqual([list(it.take()[0].values()) for it in datasets], [[1]] * 3)
         twice = datasets[0].map_batches(ray_data_chains.repeated, batch_format="pandas")
         self.assertEqual([it["v"] for it in twice.take()], [1, 2])
-
-    def test_a_path_states_columns_and_holds_in_any_directory(self):
-        for name in "year=2023/kind=007", "year=2024/kind=7":
-            (self.folder / name).mkdir(parents=True)
-            (self.folder / name / "a.csv").write_text("v\n1\n")
-        self.addCleanup(os.chdir, os.getcwd())
-        os.chdir(self.folder)
-        rows = data.read_csv(["year=2024/kind=7/a.csv", "year=2023/kind=007"])
-        os.chdir("year=2023")
-        self.assertEqual(
-            rows.take(), [{"v": 1, "year": 2024, "kind": "7"}, {"v": 1, "year": 2023, "kind": "007"}]
-        )
-
-    def test_a_file_that_is_left_out_is_reported(self):
-        for name in "a.csv", "a.csv.1":
-            (self.folder / name).write_text("v\n1\n")
-        rows = data.read_csv([self.folder] * 2)
-        self.assertWarnsRegex(PipelineWarning, "a.csv.1", rows.count)
-        self.assertWarnsRegex(PipelineWarning, "a.csv.1", rows.write_json, self.folder / "out")
 
     def test_a_dataset_without_rows_adds_no_columns_to_a_union(self):
         emptied = data.range(1).filter(lambda row: False).map(lambda row: {"n": 1})
@@ -226,11 +196,15 @@ class Datasets(TestCase):
 
     def test_rows_are_aggregated_split_and_batched(self):
         rows = data.from_pandas(pd.DataFrame({"k": ["b", "a", "b", None], "v": [1, 2, 3, None]}))
-        self.assertEqual((rows.sum("v"), rows.max(["v"]), rows.mean("v", False)), (6, {"max(v)": 3}, None))
+        self.assertEqual((rows.sum("v"), rows.max(["v"]), rows.mean("v", False)), (6, 3, None))
         groups = rows.groupby("k").aggregate(Count(), Std("v", ddof=0, alias_name="spread"))
         self.assertEqual(
             [tuple(it.values()) for it in groups.take()], [("a", 1, 0), ("b", 2, 1), (None, 1, None)]
         )
+        squares = AggregateFn(lambda key: 0, operator.add, "squares", lambda sum, row: sum + row["id"] ** 2)
+        self.assertEqual(data.range(4, override_num_blocks=3).aggregate(squares), {"squares": 14})
+        sizes = rows.groupby("k").map_groups(lambda frame: {"size": [len(frame)]})
+        self.assertEqual([it["size"] for it in sizes.take()], [1, 2, 1])
         self.assertEqual(groups.columns(), ["k", "count()", "spread"])
         self.assertEqual(rows.map_batches(lambda batch: batch).max("v"), 3)
         self.assertEqual(data.from_items([True, False, True]).sum(), 2)
@@ -238,7 +212,7 @@ class Datasets(TestCase):
         self.assertEqual((rows.unique("k"), rows.limit(0).sum("v")), (["b", "a", None], None))
         numbers = data.range(10)
         self.assertEqual([it.count() for it in numbers.split(3, equal=True)], [3, 3, 3])
-        self.assertEqual([it.count() for it in numbers.split(4)], [3, 3, 2, 2])
+        self.assertEqual([it.count() for it in numbers.repartition(10).split(4)], [3, 3, 2, 2])
         self.assertEqual([it.count() for it in numbers.train_test_split(0.25)], [7, 3])
         batches = numbers.iter_batches(batch_size=4, drop_last=True, local_shuffle_buffer_size=3)
         self.assertEqual([len(batch["id"]) for _ in range(2) for batch in batches], [4] * 4)
@@ -246,12 +220,11 @@ class Datasets(TestCase):
     def test_what_the_layer_lacks_is_refused(self):
         numbers = data.range(1)
         for name, use in {
-            "memory": lambda: numbers.map(dict, memory=1),
             "batch_size": lambda: numbers.map(dict, batch_size=1),
-            "num_cpus": lambda: numbers.map_batches(dict, num_cpus=2),
-            "filesystem": lambda: data.read_csv("a.csv", filesystem=object()),
+            "meta_provider": lambda: data.read_csv("a.csv", meta_provider=object()),
             "keys": lambda: numbers.repartition(2, keys=["id"]),
             "max_errored_blocks": lambda: setattr(data.DataContext.get_current(), "max_errored_blocks", 1),
         }.items():
             self.assertRaisesRegex(NotImplementedError, name, use)
-        self.assertRaisesRegex(AttributeError, "has no `Dataset.zip`", lambda: numbers.zip)
+        self.assertRaisesRegex(AttributeError, "use `iter_batches`", lambda: numbers.iterator().to_tf)
+        self.assertRaisesRegex(AttributeError, "scikit-learn", lambda: data.preprocessors)

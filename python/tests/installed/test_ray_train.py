@@ -118,6 +118,18 @@ class Trainers(WithNode):
         first, second = (it["filtered"] for it in seen)
         self.assertEqual((len(first), len(second), len({*first, *second} & {*range(5)})), (2, 2, 4))
 
+    @skips.unless_installed("pyarrow")
+    def test_a_dataset_is_computed_again_in_each_epoch_unless_it_is_materialized(self):
+        def read():
+            def epochs(shard):
+                return len({tuple(row["id"] for row in shard.iter_rows()) for _ in range(3)})
+
+            train.report({name: epochs(train.get_dataset_shard(name)) for name in ("shuffled", "kept")})
+
+        shuffled = data.range(100).random_shuffle()
+        result = self.fit(read, datasets={"shuffled": shuffled, "kept": shuffled.materialize()})
+        self.assertEqual(result.metrics, {"shuffled": 3, "kept": 1})
+
     def test_what_the_layer_lacks_is_refused(self):
         for name, use in {
             "dataset_config": lambda: DataParallelTrainer(lambda: None, dataset_config=object()),

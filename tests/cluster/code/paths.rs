@@ -75,7 +75,8 @@ const LOADERS: [(&str, &str); 7] = [
         "the arguments, results and states of tasks and actors",
         "_tasks/calls.py _actors/handles.py _runtime/objects.py _runtime/pickling.py _runtime/raised.py \
          _actors/key_host.py _actors/script_classes.py _actors/state.py _actors/supervisors.py ray/_running.py \
-         train/_attempt.py train/_relay.py train/_worker.py train/result.py _sweeps/trials.py _sweeps/worker.py",
+         ray/data/_formats.py train/_attempt.py train/_relay.py train/_worker.py train/result.py \
+         _sweeps/trials.py _sweeps/worker.py",
     ),
     (
         "the start of a stage, a replica or a stream",

@@ -1,4 +1,4 @@
-"""Ray Data's most used calls, on Mobula's pipelines. `docs/reference/ray-data.md` of Mobula is the manual."""
+"""Ray Data's most used calls, on Mobula's tasks and actors. `docs/reference/ray-data.md` is the manual."""
 
 import logging.config  # noqa: F401  Programs use it without an import, since Ray has loaded it.
 from importlib.util import find_spec
@@ -8,27 +8,39 @@ from .._missing import getattr_of
 
 __all__ = [
     "ActorPoolStrategy",
+    "BlockBasedFileDatasink",
     "DataContext",
     "DataIterator",
     "Dataset",
     "DatasetContext",
     "DatasetIterator",
+    "Datasink",
+    "Datasource",
     "ExecutionOptions",
+    "ExecutionResources",
+    "FileShuffleConfig",
+    "ReadTask",
+    "RowBasedFileDatasink",
+    "SaveMode",
     "Schema",
     "TaskPoolStrategy",
     "from_arrow",
     "from_arrow_refs",
+    "from_blocks",
     "from_huggingface",
     "from_items",
     "from_numpy",
+    "from_numpy_refs",
     "from_pandas",
     "from_pandas_refs",
     "range",
     "range_tensor",
     "read_binary_files",
     "read_csv",
+    "read_datasource",
     "read_images",
     "read_json",
+    "read_numpy",
     "read_parquet",
     "read_text",
 ]
@@ -37,23 +49,36 @@ if find_spec("numpy") and find_spec("pyarrow"):
     from ._readers import (
         from_arrow,
         from_arrow_refs,
+        from_blocks,
         from_huggingface,
         from_items,
         from_numpy,
+        from_numpy_refs,
         from_pandas,
         from_pandas_refs,
         range,
         range_tensor,
         read_binary_files,
         read_csv,
+        read_datasource,
         read_images,
         read_json,
+        read_numpy,
         read_parquet,
         read_text,
     )
     from ._stages import ActorPoolStrategy, TaskPoolStrategy
-    from .context import DataContext, ExecutionOptions
+    from .context import DataContext, ExecutionOptions, ExecutionResources
     from .dataset import Dataset, Schema
+    from .datasource import (
+        BlockBasedFileDatasink,
+        Datasink,
+        Datasource,
+        FileShuffleConfig,
+        ReadTask,
+        RowBasedFileDatasink,
+        SaveMode,
+    )
     from .iterator import DataIterator
 
     DatasetContext, DatasetIterator = DataContext, DataIterator

@@ -1,37 +1,40 @@
 """Converts between Arrow's tables and the rows and batches that Ray's programs expect.
 
-In a row, an array comes back as an array and a list as a list. Since Arrow has lists for both, the
-items of a vector have the name `ndarray`. A row's array with more dimensions is a struct with its shape,
-because the next row may have another one. A `Path` is a struct too.
+A `Path` is a struct with its text. Any other value that Arrow cannot hold is a struct with its pickle. Where
+a conversion of Ray loses something, this one does too, and warns.
 """
 
 from __future__ import annotations
 
+import pickle
+import warnings
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime
+from math import isnan, nan
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 
 import numpy
 
-from ..._data import arrays
-from ..._data.exact import is_list
-from ..._data.rows import Row
-from ..._data.tables import as_column, columns_of, pa
-from ..._data.values import as_numpy, copied
+from ..._data import exact
+from ..._data.described import PipelineWarning
+from ..._data.tables import pa
+from ..._data.values import as_numpy
+from ..._runtime import by_value
+from . import _tensors
+from .context import DataContext
 
-VECTOR_ITEM = "ndarray"
-TENSOR_FIELDS = ["tensor_data", "tensor_shape"]
 PATH = pa.struct({"pathlib_path": pa.string()})
-# The types that come back from a batch with all their values.
-SAFE_KINDS = (
-    pa.types.is_string,
-    pa.types.is_large_string,
-    pa.types.is_binary,
-    pa.types.is_large_binary,
-    pa.types.is_boolean,
-    pa.types.is_dictionary,
-)
+OBJECT = pa.struct({"pickled_object": pa.large_binary()})
+# The metadata of a column from `from_pandas`. As in Ray, it keeps its type until a function gets it.
+DTYPE_KEY = b"mobula.dtype"
 BATCH_FORMATS = ("default", "numpy", "pandas", "pyarrow")
+MISFITS = (pa.ArrowException, TypeError, ValueError, OverflowError)
+
+
+class WrongResult(ValueError, TypeError):
+    """A value is no row or no batch."""
 
 
 def check_format(batch_format: str | None) -> None:
@@ -39,96 +42,231 @@ def check_format(batch_format: str | None) -> None:
         raise ValueError(f"`batch_format` is one of {', '.join(BATCH_FORMATS)}, not {batch_format!r}")
 
 
+def without_pickles(table: pa.Table) -> pa.Table:
+    """Refuses the objects in a table from outside, since to unpickle them could run any code."""
+    for field in table.schema:
+        if _is_like_pickles(field.type) or (field.metadata or {}).get(_tensors.NAME_KEY, b"").endswith(
+            b"_object"
+        ):
+            remedy = "convert them to texts, numbers, lists, dictionaries or arrays"
+            raise ValueError(f"`{field.name}` has pickled objects, which no file may hold: {remedy}")
+    return table
+
+
 def rows_of(table: pa.Table) -> list[dict[str, Any]]:
-    columns = [_values_of(column) for column in table.columns]
-    return [dict(zip(table.column_names, values)) for values in zip(*columns)]
+    names, columns = table.column_names, list(map(_row_values, table.schema, table.columns))
+    return [dict(zip(names, values)) for values in zip(*columns)] or [{} for _ in range(len(table))]
 
 
-def mapped_rows(table: pa.Table, function: Callable[[dict[str, Any]], Iterable[Any]]) -> pa.Table:
-    """Returns the rows that each row becomes. A column that has only passed through keeps its data."""
-    given = {name: _values_of(column) for name, column in zip(table.column_names, table.columns)}
-    rows, origins = [], []
-    for index in range(len(table)):
-        row = Row("map", given, index)
-        for result in function(dict(row.lent)):
-            rows.append(row.taken(result) if isinstance(result, Mapping) and result else result)
-            origins.append(index)
-
-    def column(name: str, values: list[Any]) -> Any:
-        has_passed = name in given and all(it is given[name][at] for it, at in zip(values, origins))
-        return table[name].take(origins) if has_passed else _column_of(name, values)
-
-    return pa.table({name: column(name, values) for name, values in columns_of(rows).items()})
+def values_of(column: pa.ChunkedArray) -> list[Any]:
+    if _tensors.holds_arrays(column.type):
+        return list(_tensors.arrays_of(column))
+    if column.type == PATH:
+        return [row and Path(*row.values()) for row in column.to_pylist()]
+    if column.type == OBJECT:
+        return [row and pickle.loads(*row.values()) for row in column.to_pylist()]
+    if not column.null_count and (pa.types.is_integer(column.type) or column.type == pa.float64()):
+        return list(column.to_numpy().tolist())
+    return list(column.to_pylist())
 
 
 def batch_of(table: pa.Table, batch_format: str | None) -> Any:
-    if batch_format in ("pyarrow", None):
-        return table
-    has_objects = {field.name for field in table.schema if _has_objects(field.type)}
-    plain = table.drop_columns(list(has_objects))
-    if batch_format == "pandas":
-        frame = arrays.to_pandas(plain.replace_schema_metadata())
-        for name in has_objects:
-            frame[name] = _objects(_values_of(table[name]))
-        return frame[table.column_names]
-    columns = {name: _stacked(_values_of(table[name])) for name in has_objects} | arrays.to_numpy(plain)
-    return {name: columns[name] for name in table.column_names}
+    if batch_format is None:
+        batch_format = "pandas" if any(map(_dtype_of, table.schema)) else "pyarrow"
+    if batch_format == "pyarrow":
+        return without_dtypes(table)
+    if batch_format != "pandas":
+        return {field.name: _array_of(field, column) for field, column in zip(table.schema, table.columns)}
+    import pandas
+
+    columns = {field.name: _series_of(field, column) for field, column in zip(table.schema, table.columns)}
+    return pandas.DataFrame(columns, index=pandas.RangeIndex(len(table)))
 
 
-def table_of_rows(rows: Sequence[Any]) -> pa.Table:
-    return pa.table({name: _column_of(name, values) for name, values in columns_of(rows).items()})
+def table_of_rows(rows: Sequence[Mapping[str, Any]]) -> pa.Table:
+    """A key that some rows lack is null there."""
+    names = dict.fromkeys(name for row in rows for name in row)
+    return _table_of({name: [row.get(name) for row in rows] for name in names})
 
 
-def table_of_batch(batch: Any, given: pa.Table | None = None) -> pa.Table:
-    """Takes a batch as it is now. The columns that have only passed through from `given` keep their data."""
-    if isinstance(batch, pa.Table):
-        return batch
-    if isinstance(batch, Mapping):
-        return pa.table({name: _taken(name, values, given) for name, values in batch.items()})
-    if type(batch).__module__.partition(".")[0] != "pandas" or batch.ndim != 2:
+def table_of_batch(batch: Any) -> pa.Table:
+    """Takes a batch as it is now, since the program may change its arrays later."""
+    if isinstance(batch, (pa.Table, pa.RecordBatch)):
+        return pa.table(batch) if isinstance(batch, pa.RecordBatch) else batch
+    if not isinstance(batch, Mapping) and not is_pandas(batch, "DataFrame"):
         forms = "a dictionary of columns, a data frame or a table of pyarrow"
-        raise TypeError(f"a batch is {forms}, not {type(batch).__name__}")
-    return pa.table({str(name): _taken(str(name), series, given) for name, series in batch.items()})
+        raise WrongResult(f"a batch is {forms}, not {type(batch).__name__}")
+    for name, values in batch.items():
+        if isinstance(values, (str, bytes, Mapping)) or not hasattr(values, "__len__"):
+            raise WrongResult(f"`{name}` is a single value, but a batch has a list or an array for its rows")
+    return _table_of({str(name): values for name, values in batch.items()})
+
+
+def table_of_frame(frame: Any) -> pa.Table:
+    """Like `table_of_batch`, but the columns remember their types in pandas."""
+    table = table_of_batch(frame)
+    fields = [
+        field if hasattr(dtype, "pyarrow_dtype") else field.with_metadata({DTYPE_KEY: str(dtype)})
+        for field, dtype in zip(table.schema, frame.dtypes)
+    ]
+    return pa.Table.from_arrays(table.columns, schema=pa.schema(fields))
+
+
+def without_dtypes(table: pa.Table) -> pa.Table:
+    """Makes the columns forget their types in pandas."""
+    fields = [field.remove_metadata() if _dtype_of(field) else field for field in table.schema]
+    has_dtypes = any(map(_dtype_of, table.schema))
+    return pa.Table.from_arrays(table.columns, schema=pa.schema(fields)) if has_dtypes else table
+
+
+def column_of(values: Any) -> Any:
+    values = as_numpy(values)
+    if isinstance(values, (pa.Array, pa.ChunkedArray)):
+        return values
+    is_series = is_pandas(values, "Series")
+    may_pickle = DataContext.get_current().enable_fallback_to_arrow_object_ext_type is not False
+    with suppress(*MISFITS if may_pickle else ()):
+        if isinstance(values, numpy.ndarray) and values.ndim > 1:
+            return _tensors.of_stack(values)
+        if isinstance(values, numpy.ndarray) and values.dtype == "datetime64[D]":
+            values = values.astype("datetime64[s]")
+        if hasattr(values, "dtype") and values.dtype != object:
+            return pa.array(values.copy(), from_pandas=is_series)
+        return _column_of_objects(list(values), is_series)
+    return pickled(values)
+
+
+def pickled(values: Iterable[Any]) -> pa.Array:
+    return pa.array([None if it is None else (by_value.dumps(it),) for it in values], OBJECT)
 
 
 def joined(tables: Sequence[pa.Table]) -> pa.Table:
-    """A column that some tables lack is null there, and numbers get the widest type."""
-    filled = [table for table in tables if table.num_rows] or list(tables[:1])
-    return pa.concat_tables(filled, promote_options="permissive") if filled else pa.table({})
+    """A column that some tables lack is null there. Numbers get the widest type, and a mixture is pickled."""
+    filled = [it for it in tables if len(it)] or [it for it in tables if it.num_columns][:1]
+    if len(filled) < 2:
+        return filled[0] if filled else pa.table({})
+    if not any(it.num_columns for it in filled):
+        return pa.table({"rows": pa.nulls(sum(map(len, filled)))}).select([])
+    with suppress(*MISFITS):
+        return pa.concat_tables(filled, promote_options="permissive")
+    names = dict.fromkeys(name for table in filled for name in table.column_names)
+    return _table_of({name: _joined_column(filled, name) for name in names})
+
+
+def is_pandas(value: Any, kind: str) -> bool:
+    return any(it.__name__ == kind and it.__module__.startswith("pandas") for it in type(value).__mro__)
+
+
+def warn_of_loss(loss: str, remedy: str) -> None:
+    warnings.warn(f"as in Ray, {loss}: to prevent that, {remedy}", PipelineWarning, stacklevel=2)
+
+
+def _table_of(values: Mapping[str, Any]) -> pa.Table:
+    """Texts whose gaps are NaN, as those of pandas are, stay texts that can be grouped and written."""
+    table = pa.table({name: column_of(it) for name, it in values.items()})
+    for index, (name, own) in enumerate(values.items()):
+        if table.field(index).type == OBJECT and len(table) and all(map(_is_text_or_gap, own)):
+            has_none = any(it is None for it in own)
+            field = pa.field(name, pa.string(), metadata=None if has_none else {DTYPE_KEY: "str"})
+            table = table.set_column(index, field, pa.array(list(own), pa.string(), from_pandas=True))
+    return table
+
+
+def _is_text_or_gap(value: Any) -> bool:
+    return value is None or type(value) is str or (isinstance(value, float) and isnan(value))
+
+
+def _joined_column(tables: Sequence[pa.Table], name: str) -> Any:
+    parts = [pa.table({name: it[name] if name in it.column_names else pa.nulls(len(it))}) for it in tables]
+    with suppress(*MISFITS):
+        return pa.concat_tables(parts, promote_options="permissive")[name]
+    return [value for part in parts for value in values_of(part[name])]
+
+
+def _column_of_objects(values: list[Any], is_series: bool) -> pa.Array:
+    first = as_numpy(next((it for it in values if it is not None), None))
+    if isinstance(first, (numpy.ndarray, numpy.generic)):
+        values = [as_numpy(it) for it in values]
+    if isinstance(first, numpy.ndarray):
+        if first.ndim and all(it is None or isinstance(it, numpy.ndarray) for it in values):
+            return _tensors.of_arrays(values)
+        values = [it[()] if isinstance(it, numpy.ndarray) else it for it in values]
+    if isinstance(first, Path) and all(it is None or isinstance(it, Path) for it in values):
+        return pa.array([it and (str(it),) for it in values], PATH)
+    column = pa.array(values, from_pandas=True) if is_series else exact.inferred(values)
+    if isinstance(first, datetime) and not (is_series or column.null_count):
+        return _as_rays_times(column)
+    # A dictionary must not pass for a pickle.
+    return pickled(values) if _is_like_pickles(column.type) else column
+
+
+def _as_rays_times(column: pa.Array) -> pa.Array:
+    """Ray drops the time zone, and takes the coarsest unit that is exact."""
+    if column.type.tz:
+        warn_of_loss("times lose their zone and become UTC", 'use `batch_format="pyarrow"` or "pandas"')
+    for unit in ("s", "ms", "us"):
+        with suppress(pa.ArrowInvalid):
+            return column.cast(pa.timestamp(unit))
+    return column.cast(pa.timestamp("ns"))
+
+
+def _is_like_pickles(kind: pa.DataType) -> bool:
+    """Whether a cast, or taking a part of such a column, could give the type `OBJECT`."""
+    return f"{OBJECT[0].name}:" in str(kind)
 
 
 def _has_objects(kind: pa.DataType) -> bool:
-    is_vector = pa.types.is_list(kind) and kind.value_field.name == VECTOR_ITEM
-    is_fixed = isinstance(kind, pa.FixedShapeTensorType) or pa.types.is_fixed_size_list(kind)
-    return bool(is_vector or is_fixed or _is_tensor(kind) or kind == PATH)
+    return kind in (PATH, OBJECT) or _tensors.holds_arrays(kind)
 
 
-def _is_tensor(kind: pa.DataType) -> bool:
-    return bool(pa.types.is_struct(kind) and [field.name for field in kind] == TENSOR_FIELDS)
+def _dtype_of(field: pa.Field) -> str:
+    return str((field.metadata or {}).get(DTYPE_KEY, b"").decode())
 
 
-def _values_of(column: pa.ChunkedArray) -> list[Any]:
-    kind = column.type
-    if not _has_objects(kind):
-        return list(column.to_pylist())
-    array = column.combine_chunks()
-    if kind == PATH:
-        return [row and Path(*row.values()) for row in array.to_pylist()]
-    if _is_tensor(kind):
-        data, shapes = array.flatten()
-        return [_vector(row, shape) for row, shape in zip(data, shapes.to_pylist())]
-    if isinstance(kind, pa.FixedShapeTensorType):
-        return [_vector(row, kind.shape) for row in array.storage]
-    return [_vector(row, -1) for row in array]
+def _row_values(field: pa.Field, column: pa.ChunkedArray) -> list[Any]:
+    """The gaps of a data frame are NaN or NaT, unless its type has a null."""
+    if not (column.null_count and _dtype_of(field)):
+        return values_of(column)
+    if _dtype_of(field) == "str":
+        return [nan if it is None else it for it in column.to_pylist()]
+    import pandas
+
+    return [None if it is pandas.NA else it for it in pandas.Series(_series_of(field, column)).tolist()]
 
 
-def _vector(row: pa.ListScalar, shape: Any) -> Any:
-    return row.values.to_numpy(zero_copy_only=False, writable=True).reshape(shape) if row.is_valid else None
+def _array_of(field: pa.Field, column: pa.ChunkedArray) -> Any:
+    if column.null_count and _dtype_of(field) == "str":
+        return _objects(_row_values(field, column))
+    if _has_objects(column.type):
+        values = _tensors.arrays_of(column) if _tensors.holds_arrays(column.type) else values_of(column)
+        return _objects(values) if isinstance(values, list) else values
+    if pa.types.is_null(column.type):
+        return numpy.full(len(column), numpy.nan, "float32")
+    if pa.types.is_dictionary(column.type):
+        column = column.cast(column.type.value_type)
+    array = column.to_numpy()
+    if array.dtype.kind == "f" and pa.types.is_integer(column.type) and (abs(array) >= 2**53).any():
+        warn_of_loss(
+            f"the integers of `{field.name}` are rounded, because it has nulls",
+            'use `batch_format="pyarrow"`',
+        )
+    return array if array.flags.writeable else array.copy()
 
 
-def _stacked(values: list[Any]) -> Any:
-    shapes = {getattr(value, "shape", None) for value in values}
-    return numpy.stack(values) if len(shapes) == 1 and None not in shapes else _objects(values)
+def _series_of(field: pa.Field, column: pa.ChunkedArray) -> Any:
+    import pandas
+
+    stated = _dtype_of(field)
+    if _has_objects(field.type) or stated == "object":
+        return pandas.Series(_objects(values_of(column)), dtype=object)
+    is_plain = pa.types.is_null(field.type) or pa.types.is_dictionary(field.type)
+    if is_plain or isinstance(field.type, pa.BaseExtensionType):
+        return column.to_pandas()
+    if stated and hasattr(dtype := pandas.api.types.pandas_dtype(stated), "__from_arrow__"):
+        return dtype.__from_arrow__(column)
+    if stated or not DataContext.get_current().enable_arrow_backed_pandas_conversion:
+        return column.to_pandas()
+    return pandas.arrays.ArrowExtensionArray(column)
 
 
 def _objects(values: list[Any]) -> Any:
@@ -136,96 +274,3 @@ def _objects(values: list[Any]) -> Any:
     for index, value in enumerate(values):
         objects[index] = value
     return objects
-
-
-def _taken(name: str, values: Any, given: pa.Table | None) -> Any:
-    is_series = type(values).__name__ == "Series" and hasattr(values, "iloc")
-    source = given.select([name]) if given is not None and name in given.column_names else None
-    if source is not None and _has_passed(values, source, "pandas" if is_series else "numpy"):
-        return source[name]
-    # Arrow would share the memory of an array that the program changes later.
-    column = (_column_of_series if is_series else _column_of)(name, copied(values))
-    zone = None if source is None else getattr(source[name].type, "tz", None)
-    if zone and isinstance(values, numpy.ndarray) and values.dtype.kind == "M" and hasattr(column.type, "tz"):
-        # numpy has no time zones, so the function got these times in UTC.
-        return column.cast(pa.timestamp(column.type.unit, zone))
-    return column
-
-
-def _has_passed(values: Any, source: pa.Table, batch_format: str) -> bool:
-    """Whether these are the values of the one column of `source`, which converting them could change."""
-    (field,), (column,) = source.schema, source.columns
-    # The NaN of a data frame becomes null.
-    if _is_safe(column) and not (batch_format == "pandas" and pa.types.is_floating(field.type)):
-        return False
-    lent = batch_of(source, batch_format)[field.name]
-    if batch_format == "pandas":
-        return bool(values.dtype == lent.dtype) and _is_same(_items_of(values), _items_of(lent))
-    return _is_same(values, lent)
-
-
-def _is_safe(values: pa.Array | pa.ChunkedArray) -> bool:
-    """Whether all these values come back from a batch, in which lists are arrays."""
-    kind = values.type
-    if _has_objects(kind) or any(is_kind(kind) for is_kind in SAFE_KINDS):
-        return True
-    if is_list(kind):
-        return all(_is_safe(it.flatten()) for it in getattr(values, "chunks", [values]))
-    return (pa.types.is_integer(kind) or pa.types.is_floating(kind)) and not values.null_count
-
-
-def _items_of(series: Any) -> Any:
-    """Left to itself, pandas rounds nullable integers, and makes an object of each time with a zone."""
-    return series.to_numpy(object if series.dtype.kind in "iu" else getattr(series.dtype, "base", None))
-
-
-def _is_same(one: Any, other: Any) -> bool:
-    """Compares at any depth, with NaN as equal to itself."""
-    if type(one) is not type(other):
-        return False
-    if isinstance(one, numpy.ndarray):
-        if (one.dtype, one.shape) != (other.dtype, other.shape):
-            return False
-        return (
-            all(map(_is_same, one.flat, other.flat))
-            if one.dtype == object
-            else one.tobytes() == other.tobytes()
-        )
-    if isinstance(one, dict):
-        return _is_same(list(one.items()), list(other.items()))
-    if isinstance(one, (list, tuple)):
-        return len(one) == len(other) and all(map(_is_same, one, other))
-    return one is other or bool(one == other) or (one != one and other != other)
-
-
-def _column_of_series(name: str, series: Any) -> Any:
-    has_objects = series.dtype == object and any(isinstance(it, (numpy.ndarray, Path)) for it in series)
-    return _column_of(name, list(series)) if has_objects else pa.array(series, from_pandas=True)
-
-
-def _column_of(name: str, values: Any) -> Any:
-    values = as_numpy(values)
-    if isinstance(values, numpy.ndarray) and values.dtype != object and values.ndim > 1:
-        # The next batch may have other shapes, as after padding.
-        values = list(values)
-    if isinstance(values, (list, tuple)) or (isinstance(values, numpy.ndarray) and values.dtype == object):
-        values = [as_numpy(value) for value in values]
-        given = [value for value in values if value is not None]
-        if given and all(isinstance(value, numpy.ndarray) and value.ndim for value in given):
-            return _array_column(values, given)
-        if given and all(isinstance(value, Path) for value in given):
-            return pa.array([value and (str(value),) for value in values], PATH)
-    return as_column(name, values)
-
-
-def _array_column(values: list[Any], given: list[Any]) -> pa.Array:
-    items = pa.array(numpy.concatenate([value.reshape(-1) for value in given]))
-    offsets = pa.array(numpy.cumsum([0, *(0 if it is None else it.size for it in values)]), pa.int32())
-    is_null = pa.array([value is None for value in values])
-    if all(value.ndim == 1 for value in given):
-        return pa.ListArray.from_arrays(
-            offsets, items, pa.list_(pa.field(VECTOR_ITEM, items.type)), mask=is_null
-        )
-    data = pa.ListArray.from_arrays(offsets, items)
-    shapes = pa.array([None if value is None else value.shape for value in values], pa.list_(pa.int64()))
-    return pa.StructArray.from_arrays([data, shapes], TENSOR_FIELDS, mask=is_null)

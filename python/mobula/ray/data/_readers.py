@@ -1,59 +1,85 @@
 """The functions that create a dataset.
 
-Each takes `override_num_blocks`, which is the number of batches that `map_batches` gets without a
-`batch_size`. `paths` is a file, a folder, or a list of them.
+Each takes `override_num_blocks`. The readers of files also take the options of `FileBasedDatasource`, with
+`arrow_open_stream_args` for `open_stream_args`, and those of `Dataset.map` that place tasks. They raise
+`FileNotFoundError` for a path that does not exist, and `ValueError` if they find no file.
 """
 
 from __future__ import annotations
 
-import io
+import builtins
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from pathlib import Path
-from typing import Any, Callable
-
-import numpy
+from typing import Any
 
 from ... import data
 from ..._data.tables import pa
-from ..._data.values import copied
+from .._missing import refuse
 from .._objects import get
-from . import _formats, _partitions
-from ._writers import check_options, local_path
+from . import _file_formats, _formats, _pipeline_readers
+from ._blocks import Block, even_lengths, slices
+from ._parquet import ParquetDatasource
+from ._plans import Plan
+from ._sources import RangeDatasource, Read
+from ._stages import pool_of, snapshot
 from .aggregate import listed
-from .dataset import Dataset, of_table
+from .context import DataContext
+from .dataset import Dataset, MaterializedDataset
+from .datasource import Datasource, Partitioning
+
+BLOCK_OPTIONS = ["override_num_blocks", "parallelism"]
+FILE_OPTIONS = """file_extensions filesystem ignore_missing_paths include_paths partition_filter partitioning
+    shuffle""".split()
+HIVE = Partitioning("hive")
 
 
 def from_items(items: Iterable[Any], **options: Any) -> Dataset:
     """Takes dictionaries as rows. Any other value becomes a row with the column `item`."""
-    rows = [copied(item if isinstance(item, Mapping) else {"item": item}) for item in items]
-    return of_table(_formats.table_of_rows(rows), _blocks("from_items", options))
+    rows = [snapshot(dict(item) if isinstance(item, Mapping) else {"item": item}) for item in items]
+    count = min(_blocks("from_items", options) or DataContext.get_current().read_op_min_num_blocks, len(rows))
+    rest = iter(rows)
+    runs = ([next(rest) for _ in builtins.range(length)] for length in even_lengths(len(rows), count))
+    return _of_tables(map(_formats.table_of_rows, runs))
 
 
 def range(n: int, **options: Any) -> Dataset:
     """Returns the numbers below `n` as the column `id`."""
-    return of_table(pa.table({"id": numpy.arange(n)}), _blocks("range", options))
+    return read_datasource(RangeDatasource(n, None), **options)
 
 
 def range_tensor(n: int, *, shape: Sequence[int] = (1,), **options: Any) -> Dataset:
     """Returns arrays that are filled with the numbers below `n`, as the column `data`."""
-    filled = numpy.multiply.outer(numpy.arange(n), numpy.ones(shape, "int64"))
-    return of_table(_formats.table_of_batch({"data": filled}), _blocks("range_tensor", options))
+    return read_datasource(RangeDatasource(n, tuple(shape)), **options)
 
 
-def from_pandas(dfs: Any, **options: Any) -> Dataset:
-    """Takes a data frame or a list of them, without their index."""
-    return _of_batches("from_pandas", _listed(dfs), options)
+def from_pandas(dfs: Any, override_num_blocks: int | None = None, **options: Any) -> Dataset:
+    """Takes a data frame or a list of them, without their index. Each is a block."""
+    tables = [_formats.table_of_frame(it) for it in _listed(dfs)]
+    if count := _blocks("from_pandas", {**options, "override_num_blocks": override_num_blocks}):
+        return _of_tables(slices(table := _formats.joined(tables), even_lengths(len(table), count)))
+    return _of_tables(tables)
 
 
 def from_arrow(tables: Any, **options: Any) -> Dataset:
-    """Takes a table of pyarrow or a list of them."""
-    return _of_batches("from_arrow", _listed(tables), options)
+    """Takes a table of pyarrow, the bytes of its stream, or a list of those. Each is a block."""
+    given = (pa.ipc.open_stream(it).read_all() if isinstance(it, bytes) else it for it in _listed(tables))
+    tables = [_formats.without_pickles(_formats.table_of_batch(it)) for it in given]
+    if count := _blocks("from_arrow", options):
+        return _of_tables(slices(table := _formats.joined(tables), [-(-len(table) // count)] * count))
+    return _of_tables(tables)
 
 
 def from_numpy(ndarrays: Any) -> Dataset:
     """Takes an array or a list of them, as the column `data`."""
-    return _of_batches("from_numpy", [{"data": array} for array in _listed(ndarrays)], {})
+    return _of_tables(_formats.table_of_batch({"data": array}) for array in _listed(ndarrays))
+
+
+def from_blocks(blocks: list[Any]) -> Dataset:
+    """Takes a list of tables and data frames."""
+    is_frame = partial(_formats.is_pandas, kind="DataFrame")
+    return _of_tables(
+        _formats.table_of_frame(it) if is_frame(it) else _formats.without_pickles(it) for it in blocks
+    )
 
 
 def from_pandas_refs(dfs: Any) -> Dataset:
@@ -66,41 +92,76 @@ def from_arrow_refs(tables: Any) -> Dataset:
     return from_arrow(get(_listed(tables)))
 
 
+def from_numpy_refs(ndarrays: Any) -> Dataset:
+    """Like `from_numpy`, for references."""
+    return from_numpy(get(_listed(ndarrays)))
+
+
 def from_huggingface(dataset: Any, **options: Any) -> Dataset:
     """Takes one split of a dataset of Hugging Face that is not streamed."""
     if not hasattr(dataset, "num_rows") or isinstance(dataset, Mapping):
         raise TypeError('`from_huggingface` takes one split that is not streamed, such as `dataset["train"]`')
-    table = dataset.with_format("arrow")[:].replace_schema_metadata()
-    return of_table(table, _blocks("from_huggingface", options))
+    return from_arrow(dataset.with_format("arrow")[:].replace_schema_metadata(), **options)
+
+
+def read_datasource(datasource: Datasource, **options: Any) -> Dataset:
+    """Runs the tasks of a `Datasource`."""
+    pool = pool_of(f"read_{datasource.get_name().lower()}", options, BLOCK_OPTIONS)
+    blocks = _blocks("", {name: options.get(name) for name in BLOCK_OPTIONS})
+    dataset = Dataset(Plan(Read(datasource, blocks, pool), is_repeatable=datasource._is_repeatable))
+    dataset._blocks = blocks
+    return dataset
 
 
 def read_parquet(paths: Any, *, columns: Sequence[str] | None = None, **options: Any) -> Dataset:
-    """Reads Parquet files, with the columns that the names of their folders state."""
-    return _read_tables("read_parquet", paths, data.read_parquet, options, columns)
+    """Reads Parquet files, with the columns that their folders state.
+
+    `schema` gives the columns other types, and `filter` is an expression of pyarrow that chooses rows.
+    """
+    columns = None if columns is None else listed(columns)
+    if DataContext.get_current().use_pipeline_readers:
+        return _with_pipeline("read_parquet", data.read_parquet, paths, options, columns)
+    own = columns, options.pop("schema", None), options.pop("filter", None)
+    return _read(partial(ParquetDatasource, paths, *own), {"partitioning": HIVE, **options})
 
 
 def read_csv(paths: Any, **options: Any) -> Dataset:
-    """Reads CSV files with a header, as `mobula.read_csv` does."""
-    return _read_tables("read_csv", paths, partial(data.read_csv, header=True), options)
+    """Reads CSV files with pyarrow, and takes its `read_options`, `parse_options` and `convert_options`."""
+    if DataContext.get_current().use_pipeline_readers:
+        return _with_pipeline("read_csv", partial(data.read_csv, header=True), paths, options)
+    own = _taken(options, "read_options", "parse_options", "convert_options")
+    return _read(partial(_file_formats.CSVDatasource, paths, own), {"partitioning": HIVE, **options})
 
 
 def read_json(paths: Any, *, lines: bool = False, **options: Any) -> Dataset:
-    """Reads files with a JSON object in each line, whatever `lines` is."""
-    return _read_tables("read_json", paths, data.read_json_lines, options)
+    """Reads files with an object in each line, or with a list of objects.
+
+    It uses pyarrow, and takes its `read_options` and `parse_options`. With `lines`, it uses pandas.
+    """
+    if DataContext.get_current().use_pipeline_readers:
+        return _with_pipeline("read_json", data.read_json_lines, paths, options)
+    if (own := _taken(options, "read_options", "parse_options")) and lines:
+        raise ValueError("the options of pyarrow have no effect with `lines=True`: leave that out")
+    source = partial(_file_formats.JSONDatasource, paths, {**own, "lines": lines})
+    return _read(source, {"partitioning": HIVE, **options})
 
 
-def read_text(paths: Any, *, encoding: str = "utf-8", include_paths: bool = False, **options: Any) -> Dataset:
-    """Reads each line that is not blank as the column `text`."""
-    if not options.pop("drop_empty_lines", True):
-        raise NotImplementedError("mobula.ray always drops empty lines: use `read_binary_files`")
-    rows = _read("read_text", paths, lambda path: data.read_text(path, encoding=encoding), options)
-    return rows.select_columns(["text", "path"] if include_paths else "text")
+def read_text(
+    paths: Any,
+    *,
+    encoding: str = "utf-8",
+    drop_empty_lines: bool = True,
+    include_paths: bool = False,
+    **options: Any,
+) -> Dataset:
+    """Reads each line as the column `text`, by default unless it is blank."""
+    own = {"encoding": encoding, "drop_empty_lines": drop_empty_lines}
+    return _read(partial(_file_formats.TextDatasource, paths, own, include_paths=include_paths), options)
 
 
 def read_binary_files(paths: Any, *, include_paths: bool = False, **options: Any) -> Dataset:
     """Reads each file as the column `bytes`."""
-    rows = _read("read_binary_files", paths, data.read_files, options)
-    return rows.select_columns(["bytes", "path"] if include_paths else "bytes")
+    return _read(partial(_file_formats.BinaryDatasource, paths, {}, include_paths=include_paths), options)
 
 
 def read_images(
@@ -112,58 +173,44 @@ def read_images(
     **options: Any,
 ) -> Dataset:
     """Decodes images with Pillow into the column `image`. `size` is the height and the width."""
-
-    def decode(row: dict[str, Any]) -> dict[str, Any]:
-        from PIL import Image
-
-        image: Any = Image.open(io.BytesIO(row["bytes"]))
-        image = image if size is None else image.resize(size[::-1], Image.Resampling.BILINEAR)
-        pixels = numpy.asarray(image if mode is None else image.convert(mode))
-        return {"image": pixels, "path": row["path"]} if include_paths else {"image": pixels}
-
-    return _read("read_images", paths, data.read_images, options).map(decode)
+    if size is not None and (len(size) != 2 or min(size) < 1):
+        raise ValueError(f"`size` is a positive height and width, not {size!r}")
+    own = {"size": size, "mode": mode}
+    return _read(partial(_file_formats.ImageDatasource, paths, own, include_paths=include_paths), options)
 
 
-def _read(name: str, paths: Any, read: Callable[[Any], data.Pipeline], options: dict[str, Any]) -> Dataset:
-    source = _source(_listed(paths), read)
-    return Dataset(lambda: source, _blocks(name, options), is_shardable=True)
+def read_numpy(paths: Any, **options: Any) -> Dataset:
+    """Reads the array of each `.npy` file as rows of the column `data`."""
+    return _read(partial(_file_formats.NumpyDatasource, paths, {}), options)
 
 
-def _read_tables(
-    name: str,
-    paths: Any,
-    read: Callable[..., data.Pipeline],
-    options: dict[str, Any],
-    columns: Sequence[str] | None = None,
-) -> Dataset:
-    """A pipeline takes columns only from the folders below a path, and Ray also from those in the path."""
-    wanted, parts = None if columns is None else listed(columns), []
-    for names, constants in _partitions.runs([local_path(path) for path in _listed(paths)], wanted):
-        own = [column for column in wanted or () if column not in constants] or None
-        rows = _source(names, partial(read, columns=own))
-        parts.append(
-            rows.map(partial(_partitions.added, constants, wanted), name=name) if constants else rows
-        )
-    source = parts[0] if len(parts) == 1 else data.Pipeline.union(*parts)
-    return Dataset(lambda: source, _blocks(name, options), is_shardable=len(parts) == 1)
+def _read(datasource: Any, options: dict[str, Any]) -> Dataset:
+    own = _taken(options, *FILE_OPTIONS)
+    opening = options.pop("arrow_open_stream_args", None) or options.pop("arrow_open_file_args", None)
+    pool_of(f"read_{datasource.func.__name__.removesuffix('Datasource').lower()}", options, BLOCK_OPTIONS)
+    return read_datasource(datasource(open_stream_args=opening, **own), **options)
 
 
-def _source(paths: list[Any], read: Callable[[Any], data.Pipeline]) -> data.Pipeline:
-    # The rows may be read in another directory, as in a trial of Tune.
-    names = [name if "://" in name else str(Path(name).absolute()) for name in map(local_path, paths)]
-    # One reader takes each file only once.
-    return read(names) if len(set(names)) == len(names) else data.Pipeline.union(*map(read, names))
+def _with_pipeline(name: str, reader: Any, paths: Any, options: Any, columns: Any = None) -> Dataset:
+    pool_of(name, _taken(options, "ray_remote_args"))
+    rows = _pipeline_readers.read(reader, _listed(paths), columns)
+    return Dataset(lambda: rows, _blocks(name, options))
 
 
-def _of_batches(name: str, batches: list[Any], options: dict[str, Any]) -> Dataset:
-    table = _formats.joined([_formats.table_of_batch(batch) for batch in batches])
-    return of_table(table, _blocks(name, options) or len(batches))
+def _of_tables(tables: Iterable[pa.Table]) -> Dataset:
+    return MaterializedDataset(Plan.of(map(Block.of, tables)))
 
 
 def _blocks(name: str, options: dict[str, Any]) -> int | None:
-    check_options(name, options, ["override_num_blocks", "parallelism"])
-    blocks: int = options.get("override_num_blocks") or options.get("parallelism") or 0
+    refuse(name, options, BLOCK_OPTIONS)
+    blocks: int = next((options[it] for it in BLOCK_OPTIONS if options.get(it) is not None), -1)
+    if blocks < 1 and blocks != -1:
+        raise ValueError(f"`override_num_blocks` must be at least 1, not {blocks}")
     return blocks if blocks > 0 else None
+
+
+def _taken(options: dict[str, Any], *names: str) -> dict[str, Any]:
+    return {name: options.pop(name) for name in names if name in options}
 
 
 def _listed(values: Any) -> list[Any]:

@@ -1,160 +1,169 @@
-"""Ray's `Dataset`: a recipe for a pipeline."""
+"""Ray's `Dataset`: a recipe for blocks of rows."""
 
 from __future__ import annotations
 
-import math
-import secrets
-from collections.abc import Mapping, Sequence
+import copy
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
+from itertools import accumulate
 from typing import Any, Callable
 
+import numpy
+
 from ..._data.tables import pa
-from ...data import Pipeline
 from .._missing import getattr_of, lacks, refuse
-from .._objects import put
-from . import _formats, _rows, _writers
-from ._joins import Join, renamed
-from ._stages import UserFunction
-from .aggregate import Count, Shortcuts, aggregated, listed
+from . import _exchanges, _formats, _sources
+from ._blocks import Block, cut, even_lengths
+from ._joins import Join
+from ._pipeline_readers import blocks_of
+from ._plans import Given, Plan
+from ._results import Results
+from ._results import Schema as Schema
+from ._shards import Shards
+from ._stages import UserFunction, column_step
+from ._workers import Step
+from .aggregate import Shortcuts, Unique, aggregated, listed
+from .context import DataContext
 from .grouped_data import GroupedData
 from .iterator import DataIterator
 
 
-class Schema:
-    """The names of the columns, and their types in Arrow."""
-
-    def __init__(self, base_schema: pa.Schema) -> None:
-        self.base_schema, self.names, self.types = base_schema, base_schema.names, base_schema.types
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Schema) and (self.names, self.types) == (other.names, other.types)
-
-    def __repr__(self) -> str:
-        lines = [("Column", "Type"), ("------", "----"), *zip(self.names, map(str, self.types))]
-        width = max(len(name) for name, _ in lines)
-        return "\n".join(f"{name:{width}}  {kind}" for name, kind in lines)
-
-
-class Dataset(DataIterator, Shortcuts):
+class Dataset(Results, Shortcuts):
     """Rows that are computed each time they are used, unless they come from `materialize`.
 
-    The functions of `ray.data` create one. An option that is missing raises `NotImplementedError`, and a
-    function of the program that fails causes a `mobula.data.PipelineError` with its traceback.
+    The functions of `ray.data` create one. An option that is missing raises `NotImplementedError`. A function
+    of the program that fails causes a `RayTaskError`, which is also of the class of its exception. Each error
+    of an execution is a `mobula.data.PipelineError` too.
     """
 
-    def __init__(
-        self, plan: Callable[[], Pipeline], blocks: int | None = None, is_shardable: bool = False
-    ) -> None:
-        self._plan = plan
-        #: The number of batches that `map_batches` gets without a `batch_size`, if the program has chosen it.
+    def __init__(self, plan: Any, blocks: int | None = None, is_shardable: bool = False) -> None:
+        """Also takes a function that returns a pipeline. `is_shardable` has no effect."""
+        plan = plan if isinstance(plan, Plan) else Plan(partial(blocks_of, plan))
+        if blocks:
+            plan = Plan(partial(_exchanges.repartitioned, blocks), (plan,))
+        super().__init__(plan, DataContext.get_current().copy())
+        #: The number of blocks, if the program has chosen it.
         self._blocks = blocks
-        #: Whether it only maps the rows of the program's files or tables one to one. Any host can shard it.
-        self._is_shardable = is_shardable
-        super().__init__(lambda: _rows.tables_of(plan()))
 
     def map(self, fn: Callable[..., Any], **options: Any) -> Dataset:
         """Replaces each row by what a function, or an instance of a class, returns for it.
 
         The options are `fn_args`, `fn_kwargs`, `fn_constructor_args`, `fn_constructor_kwargs`, `compute`,
-        `concurrency`, `num_gpus`, and `num_cpus` of at most 1.
+        `concurrency`, and those of `ray.remote` that place and retry work, such as `num_gpus`.
         """
-        return self._then(UserFunction.of("map", fn, options).after, keeps_rows=True)
+        return self._then(UserFunction.step("map", fn, options))
 
     def flat_map(self, fn: Callable[..., Any], **options: Any) -> Dataset:
         """Like `map`, but the function returns or yields any number of rows."""
-        return self._then(UserFunction.of("flat_map", fn, options).after)
+        return self._then(UserFunction.step("flat_map", fn, options))
 
     def filter(self, fn: Any = None, **options: Any) -> Dataset:
         """Keeps the rows for which a function is true. It has the options of `map`."""
         refuse("filter", {"expr": options.pop("expr", None)})
-        return self._then(UserFunction.of("filter", fn, options).after)
+        return self._then(UserFunction.step("filter", fn, options))
 
     def map_batches(self, fn: Callable[..., Any], **options: Any) -> Dataset:
-        """Like `map`, for batches. It also has `batch_size`, `batch_format` and `zero_copy_batch`."""
-        is_automatic = options.get("batch_size") in ("auto", "default")
-        function = UserFunction.of(
-            "map_batches", fn, options | ({"batch_size": None} if is_automatic else {})
-        )
-        if function.batch_size or is_automatic or self._blocks is None:
-            return self._then(function.after)
-        blocks = self._blocks
-
-        def plan() -> Pipeline:
-            rows = _rows.stored(self._plan())
-            return function.on_blocks(rows, _rows.even_lengths(rows.count(), blocks))
-
-        return Dataset(plan, blocks)
+        """Like `map`, for batches of `batch_size` rows in `batch_format`. By default, each is a block."""
+        return self._then(UserFunction.step("map_batches", fn, options))
 
     def add_column(
         self, col: str, fn: Callable[[Any], Any], *, batch_format: str = "pandas", **options: Any
     ) -> Dataset:
         """Adds or replaces a column, whose values a function returns for each batch."""
+        if not callable(fn):
+            raise ValueError(f"`add_column` takes a function, not {fn!r}")
 
-        def add(batch: Any) -> Any:
+        def add_column(batch: Any) -> Any:
+            values = fn(batch)
             if isinstance(batch, pa.Table):
-                return pa.table({**dict(zip(batch.column_names, batch.columns)), col: fn(batch)})
-            batch[col] = fn(batch)
+                return pa.table({**dict(zip(batch.column_names, batch.columns)), col: values})
+            # The values count by their position, and not by their index.
+            batch[col] = values.array if _formats.is_pandas(values, "Series") else values
             return batch
 
-        return self.map_batches(add, batch_format=batch_format, **options)
+        return self.map_batches(add_column, batch_format=batch_format, **options)
 
-    def select_columns(self, cols: str | Sequence[str]) -> Dataset:
+    def select_columns(self, cols: str | Sequence[str], **options: Any) -> Dataset:
         """Keeps these columns, in this order."""
-        return self._with_columns(lambda table: table.select(listed(cols)))
+        names = _distinct(cols)
+        return self._then(column_step("select_columns", lambda table: table.select(names), options))
 
-    def drop_columns(self, cols: str | Sequence[str]) -> Dataset:
-        """Leaves out these columns."""
-        return self._with_columns(lambda table: table.drop_columns(listed(cols)))
+    def drop_columns(self, cols: str | Sequence[str], **options: Any) -> Dataset:
+        """Leaves out these columns. Without any column, there are no rows."""
+        names = _distinct(cols)
+        return self._then(column_step("drop_columns", partial(_without, names), options))
 
-    def rename_columns(self, names: Sequence[str] | Mapping[str, str]) -> Dataset:
+    def rename_columns(self, names: Sequence[str] | Mapping[str, str], **options: Any) -> Dataset:
         """Takes the new names of all columns, or a dictionary from some old names to new ones."""
-        if isinstance(names, Mapping):
-            return self._with_columns(partial(renamed, names=names))
-        return self._with_columns(lambda table: table.rename_columns(names))
+        if not isinstance(names, (Mapping, list, tuple)):
+            raise TypeError(f"`rename_columns` takes a list or a dictionary, not {type(names).__name__}")
+        if not _distinct(list(names)) or (isinstance(names, Mapping) and not _distinct(list(names.values()))):
+            raise ValueError("`rename_columns` needs at least one name")
+        return self._then(column_step("rename_columns", partial(_renamed, names), options))
 
-    def repartition(self, num_blocks: int, *, shuffle: bool = False, **others: Any) -> Dataset:
-        """Sets the number of batches that `map_batches` gets without a `batch_size`."""
+    def random_sample(self, fraction: float, *, seed: int | None = None) -> Dataset:
+        """Keeps each row with this probability."""
+        if not 0 <= fraction <= 1:
+            raise ValueError("Fraction must be between 0 and 1.")
+        return self._then(Step("RandomSample", partial(_sampled, fraction, seed)))
+
+    def repartition(
+        self,
+        num_blocks: int | None = None,
+        target_num_rows_per_block: int | None = None,
+        *,
+        shuffle: bool = False,
+        strict: bool = False,
+        **others: Any,
+    ) -> Dataset:
+        """Makes so many equal blocks, or divides those that have more rows than the target.
+
+        With `strict`, all blocks but the last have exactly the target.
+        """
         refuse("repartition", others)
-        if num_blocks < 1:
-            raise ValueError("`num_blocks` must be at least 1")
-        rows = self.random_shuffle() if shuffle else self
-        return Dataset(rows._plan, num_blocks, rows._is_shardable)
+        rows = target_num_rows_per_block
+        if (num_blocks is None) == (rows is None) or (num_blocks or rows or 0) < 1 or (rows and shuffle):
+            raise ValueError("state either a positive `num_blocks`, or `target_num_rows_per_block` alone")
+        if rows:
+            return self._after(partial(_exchanges.with_rows, rows, strict), is_barrier=False)
+        source: Any = partial(_exchanges.shuffled, None) if shuffle else _exchanges.repartitioned
+        dataset = self._after(partial(source, num_blocks))
+        dataset._blocks = num_blocks
+        return dataset
 
     def limit(self, limit: int) -> Dataset:
         """Keeps the first rows."""
-
-        def plan() -> Pipeline:
-            rows = self._limited(limit)
-            # Nothing can follow a limit on the output of stages.
-            is_cut = _rows.has_stages(rows) and not self._is_shardable
-            return _rows.from_table(rows.to_arrow()) if is_cut else rows
-
-        return Dataset(plan, self._blocks, self._is_shardable)
+        return self._with(_sources.limited(self._plan, limit))
 
     def random_shuffle(self, *, seed: int | None = None, **others: Any) -> Dataset:
-        """Puts the rows into a random order, as `Pipeline.shuffle` does."""
+        """Puts the rows into a random order. Without a `seed`, each execution has another one."""
         refuse("random_shuffle", others)
+        return self._after(partial(_exchanges.shuffled, seed, None))
 
-        def shuffle(rows: Pipeline) -> Pipeline:
-            # A pipeline shuffles its input, after which the rows that came from one would stay together.
-            rows = rows.materialize() if _rows.has_stages(rows) and not self._is_shardable else rows
-            return rows.shuffle(secrets.randbits(64) if seed is None else seed)
-
-        return self._then(shuffle)
+    def randomize_block_order(self, *, seed: int | None = None) -> Dataset:
+        """Like `random_shuffle`, but moves only whole blocks."""
+        return self._after(partial(_sources.in_random_order, seed), is_barrier=False)
 
     def sort(
         self, key: str | Sequence[str], descending: bool | Sequence[bool] = False, **others: Any
     ) -> Dataset:
-        """Sorts by one or more columns. Nulls come last."""
+        """Sorts by one or more columns. Nulls come last, and rows with equal keys keep their order."""
         refuse("sort", others)
         keys = listed(key)
-        if not keys or not (isinstance(descending, bool) or len(descending) == len(keys)):
+        flags = [descending] * len(keys) if isinstance(descending, bool) else list(descending)
+        if not keys or len(flags) != len(keys):
             raise ValueError("`sort` needs at least one key, and a value of `descending` for each")
-        return self._then(lambda rows: _rows.having(rows, keys).sort(keys, descending))
+        return self._after(partial(_exchanges.sorted_by, keys, flags))
 
     def union(self, *other: Dataset) -> Dataset:
         """Appends the rows of other datasets."""
-        return Dataset(lambda: _rows.united([it._plan() for it in (self, *other)]))
+        plans = tuple(it._plan for it in (self, *other))
+        is_repeatable = all(it.is_repeatable and not it.steps for it in plans)
+        return self._with(Plan(_sources.united, plans, is_repeatable=is_repeatable))
+
+    def zip(self, *other: Dataset) -> Dataset:
+        """Adds the columns of datasets with equally many rows. A name that is taken gets `_1`, and so on."""
+        return self._with(Plan(_exchanges.zipped, tuple(it._plan for it in (self, *other)), is_barrier=True))
 
     def join(
         self,
@@ -172,185 +181,159 @@ class Dataset(DataIterator, Shortcuts):
         `join_type` is "inner", "full_outer", or "left_" or "right_" with "outer", "semi" or "anti". Other
         columns that both sides have need at least one of the suffixes.
         """
-        refuse("join", others)
+        refuse("join", others, ["aggregator_ray_remote_args", "partition_size_hint"])
         join = Join(join_type, listed(on), listed(right_on or on), left_suffix, right_suffix)
-        return Dataset(lambda: join.of(self._plan(), ds._plan()))
+        return self._with(join.plan(self._plan, ds._plan))
 
     def groupby(self, key: str | Sequence[str] | None, num_partitions: int | None = None) -> GroupedData:
         """Groups the rows by one or more columns. With None, all are one. `num_partitions` has no effect."""
+        if num_partitions is not None and num_partitions < 1:
+            raise ValueError("`num_partitions` must be a positive integer")
         return GroupedData(self, listed(key))
 
+    def unique(self, column: str, ignore_nulls: bool = False) -> list[Any]:
+        """Returns the different values of a column."""
+        return list(self._each(column, partial(Unique, ignore_nulls=ignore_nulls)) or ())
+
+    def aggregate(self, *aggs: Any) -> dict[str, Any] | None:
+        """Returns the results of these aggregations by their names, or None if there are no rows."""
+        blocks = list(self._executed(aggregated(self._plan, [], aggs)))
+        return next((row for block in blocks for row in _formats.rows_of(block.table())), None)
+
     def materialize(self) -> Dataset:
-        """Computes the rows now, and keeps them in `TMPDIR` for as long as a dataset needs them."""
-        return MaterializedDataset(_rows.stored(self._plan()), self._blocks)
+        """Computes the rows now, and keeps them in the object store for as long as a dataset needs them."""
+        return self._of(self._lasting_blocks())
 
     def split(self, n: int, *, equal: bool = False, locality_hints: Any = None) -> list[Dataset]:
-        """Returns `n` consecutive parts. With `equal`, the last rows are left out to make them equal."""
+        """Returns `n` parts with equally many blocks, or with `equal` as many rows without the last ones."""
+        if n < 1 or (locality_hints and len(locality_hints) != n):
+            raise ValueError("`n` must be at least 1, and the length of `locality_hints`")
+        blocks = self._lasting_blocks()
+        if equal:
+            return [self._of(it) for it in cut(blocks, [sum(block.rows for block in blocks) // n] * n)]
+        starts = list(accumulate(even_lengths(len(blocks), n), initial=0))
+        return [self._of(blocks[starts[index] : starts[index + 1]]) for index in range(n)]
+
+    def streaming_split(self, n: int, *, equal: bool = False, **options: Any) -> list[DataIterator]:
+        """Returns `n` iterators. Their first loops share one execution, their second loops the next one.
+
+        With `equal`, the last rows are left out to make their lengths equal. `locality_hints` has no effect.
+        """
+        refuse("streaming_split", options, ["locality_hints"])
         if n < 1:
             raise ValueError("`n` must be at least 1")
-        rows = _rows.stored(self._plan())
-        return [MaterializedDataset(rows.shard(index, n, equal=equal)) for index in range(n)]
-
-    def streaming_split(self, n: int, **options: Any) -> list[DataIterator]:
-        """Returns an iterator for each part of `split`, so the rows are computed only once."""
-        return [part.iterator() for part in self.split(n, **options)]
+        shards = self._shards(equal)
+        return [shards.shard(index, n) for index in range(n)]
 
     def split_at_indices(self, indices: Sequence[int]) -> list[Dataset]:
         """Returns the parts between these ascending positions."""
         if not indices or list(indices) != sorted(indices) or indices[0] < 0:
             raise ValueError("`indices` must be ascending, and not negative")
-        return _split_at(_rows.stored(self._plan()), indices)
+        blocks = self._lasting_blocks()
+        ends = [0, *indices, max(sum(block.rows for block in blocks), indices[-1])]
+        return [self._of(it) for it in cut(blocks, numpy.diff(ends).tolist())]
+
+    def split_proportionately(self, proportions: Sequence[float]) -> list[Dataset]:
+        """Returns parts with these shares of the rows, and one with the rest. None of them is empty."""
+        if not proportions or sum(proportions) >= 1 or min(proportions) <= 0:
+            raise ValueError("`proportions` must be positive, and add up to less than 1")
+        rows = self.materialize()
+        ends = [int(rows.count() * share) for share in accumulate(proportions)]
+        for index in reversed(range(len(ends) - 1)):
+            ends[index] = min(ends[index], ends[index + 1] - 1)
+        if ends[0] < 1:
+            raise ValueError("the dataset has too few rows for parts with these `proportions`")
+        return rows.split_at_indices(ends)
 
     def train_test_split(
         self, test_size: float, *, shuffle: bool = False, seed: int | None = None
     ) -> tuple[Dataset, Dataset]:
         """Returns the first rows and the last `test_size`, which is a number or a share."""
-        rows = _rows.stored((self.random_shuffle(seed=seed) if shuffle else self)._plan())
+        if not isinstance(test_size, (int, float)):
+            raise TypeError(f"`test_size` is a number of rows or a share, not {test_size!r}")
+        rows = (self.random_shuffle(seed=seed) if shuffle else self).materialize()
         count = rows.count()
         if not 0 < test_size < (1 if isinstance(test_size, float) else count):
             raise ValueError("`test_size` must be a share between 0 and 1, or less than the number of rows")
-        first = math.floor(count * (1 - test_size)) if isinstance(test_size, float) else count - test_size
-        train, test = _split_at(rows, [first])
+        first = int(count * (1 - test_size)) if isinstance(test_size, float) else count - test_size
+        train, test = rows.split_at_indices([first])
         return train, test
 
-    def count(self) -> int:
-        """Returns the number of rows."""
-        return _rows.counted(self._plan())
-
-    def schema(self, fetch_if_missing: bool = True) -> Schema:
-        """Returns the columns, for which the functions are tried on the first rows."""
-        return Schema(self._plan().schema())
-
-    def columns(self, fetch_if_missing: bool = True) -> list[str]:
-        """Returns the names of the columns."""
-        return list(self.schema().names)
-
-    def take(self, limit: int = 20) -> list[dict[str, Any]]:
-        """Returns the first rows."""
-        return _formats.rows_of(self._limited(limit).to_arrow())
-
-    def take_all(self, limit: int | None = None) -> list[dict[str, Any]]:
-        """Returns all rows. Raises `ValueError` if they are more than `limit`."""
-        return _formats.rows_of(self._at_most(limit))
-
-    def take_batch(self, batch_size: int = 20, *, batch_format: str | None = "default") -> Any:
-        """Returns the first rows as one batch. Raises `ValueError` if there are none."""
-        _formats.check_format(batch_format)
-        if not len(table := self._limited(batch_size).to_arrow()):
-            raise ValueError("the dataset is empty")
-        return _formats.batch_of(table, batch_format)
-
-    def show(self, limit: int = 20) -> None:
-        """Prints the first rows."""
-        for row in self.take(limit):
-            print(row)
-
-    def to_pandas(self, limit: int | None = None) -> Any:
-        """Returns all rows as a data frame. Raises `ValueError` if they are more than `limit`."""
-        return _formats.batch_of(self._at_most(limit), "pandas")
-
-    def to_arrow_refs(self) -> list[Any]:
-        """Returns references to `num_blocks()` tables."""
-        return [put(it._plan().to_arrow()) for it in self.split(self.num_blocks())]
-
-    def to_pandas_refs(self) -> list[Any]:
-        """Returns references to `num_blocks()` data frames."""
-        return [put(it.to_pandas()) for it in self.split(self.num_blocks())]
-
     def num_blocks(self) -> int:
-        """Returns the number that the program has chosen, or 1."""
-        return self._blocks or 1
-
-    def unique(self, column: str, ignore_nulls: bool = False) -> list[Any]:
-        """Returns the different values of a column."""
-        rows = _rows.having(self.select_columns(column)._plan(), [column])
-        values = rows.unique().to_arrow()[column].to_pylist()
-        return [value for value in values if value is not None or not ignore_nulls]
-
-    def aggregate(self, *aggs: Any) -> dict[str, Any] | None:
-        """Returns the results of these aggregations by their names, or None if there are no rows."""
-        (results,) = aggregated(self._plan(), [], [*aggs, Count(alias_name="(rows)")]).to_arrow().to_pylist()
-        return results if results.pop("(rows)") else None
-
-    def iterator(self) -> DataIterator:
-        """Returns only its methods for iterating."""
-        return DataIterator(self._tables)
-
-    def write_parquet(
-        self, path: Any, *, partition_cols: Sequence[str] | None = None, mode: Any = "append", **others: Any
-    ) -> None:
-        """Adds Parquet files to a folder. `mode` can also be "overwrite", "error" or "ignore"."""
-        _writers.check_options("write_parquet", others)
-        job = partial(self._plan().write_parquet, partition_by=partition_cols or ())
-        _writers.write(job, path, mode, ".parquet")
-
-    def write_csv(self, path: Any, *, mode: Any = "append", **others: Any) -> None:
-        """Like `write_parquet`, with CSV files."""
-        _writers.check_options("write_csv", others)
-        _writers.write(partial(self._plan().write_csv, keep_formulas=True), path, mode, ".csv")
-
-    def write_json(self, path: Any, *, mode: Any = "append", **others: Any) -> None:
-        """Like `write_parquet`, with files of JSON lines."""
-        _writers.check_options("write_json", others)
-        _writers.write(self._plan().write_json_lines, path, mode, ".json")
+        """Returns the number of blocks that exist, or else the one that the program has chosen, or 1."""
+        is_given = isinstance(source := self._plan.source, Given)
+        return len(getattr(source, "blocks", ())) if is_given else self._blocks or 1
 
     def __getattr__(self, name: str) -> Any:
         raise AttributeError(lacks(f"Dataset.{name}"))
 
+    def __iter__(self) -> Iterator[Any]:
+        raise TypeError("a dataset is not iterable: use `iter_rows` or `iter_batches`")
+
     def __repr__(self) -> str:
-        return "Dataset()"
+        return f"{type(self).__name__}({', '.join(self.columns(fetch_if_missing=False) or ())})"
 
-    def _shardable(self, folder: str) -> Dataset:
-        """Returns a dataset of which all hosts that see the folder can take equal shards."""
-        if self._is_shardable:
-            return self
-        rows = self._plan().materialize(folder, overwrite=True)
-        return Dataset(lambda: rows, is_shardable=True)
+    def _portable(self) -> Dataset:
+        with self._run() as run:
+            return self._with(_sources.portable(self._plan, run))
 
-    def _shard(self, index: int, count: int) -> DataIterator:
-        return DataIterator(lambda: _rows.tables_of(self._plan().shard(index, count, equal=True)))
+    def _shards(self, is_equal: bool) -> Shards:
+        return Shards(self._portable()._plan, self.context, is_equal)
 
     def _each(self, on: Any, aggregation: Any) -> Any:
-        results = self.aggregate(*map(aggregation, listed(on) or self.columns()))
-        is_one = results and len(results) == 1 and not isinstance(on, list)
-        return next(iter(results.values())) if results and is_one else results
+        results = self.aggregate(*map(aggregation, listed(on) or self.columns() or ()))
+        return next(iter(results.values())) if results and len(results) == 1 else results
 
-    def _then(self, add: Callable[[Pipeline], Pipeline], keeps_rows: bool = False) -> Dataset:
-        return Dataset(lambda: add(self._plan()), self._blocks, self._is_shardable and keeps_rows)
+    def _with(self, plan: Plan, kind: type[Dataset] | None = None) -> Dataset:
+        dataset = copy.copy(self)
+        dataset.__class__, dataset._plan, dataset._figures = kind or Dataset, plan, []
+        return dataset
 
-    def _with_columns(self, change: Callable[[pa.Table], pa.Table]) -> Dataset:
-        def change_columns(table: pa.Table) -> pa.Table:
-            # The columns of no rows are not known.
-            return change(table) if len(table) else table
+    def _then(self, step: Step) -> Dataset:
+        return self._with(self._plan.then(step))
 
-        return self._then(lambda rows: _rows.changed(rows, change_columns), keeps_rows=True)
+    def _after(self, source: Callable[..., Any], is_barrier: bool = True) -> Dataset:
+        return self._with(Plan(source, (self._plan,), is_barrier=is_barrier))
 
-    def _limited(self, count: int) -> Pipeline:
-        return _rows.limit_input(self._plan(), count) if self._is_shardable else self._plan().limit(count)
-
-    def _at_most(self, limit: int | None) -> pa.Table:
-        table = (self._plan() if limit is None else self._limited(limit + 1)).to_arrow()
-        if limit is not None and len(table) > limit:
-            raise ValueError(
-                f"the dataset has more than {limit} rows: raise `limit`, or use `.limit({limit})`"
-            )
-        return table
+    def _of(self, blocks: Sequence[Block]) -> Dataset:
+        dataset = self._with(Plan.of(blocks), MaterializedDataset)
+        dataset._figures = list(self._figures)
+        return dataset
 
 
 class MaterializedDataset(Dataset):
-    """Rows that are computed already. A copy for another process contains them."""
-
-    def __init__(self, rows: Pipeline, blocks: int | None = None) -> None:
-        super().__init__(_rows.Stored(rows), blocks)
+    """Rows that are computed already. A copy for a task has references to them, and a pickle the rows."""
 
 
 def of_table(table: pa.Table, blocks: int | None = None) -> Dataset:
-    return Dataset(partial(_rows.from_table, table), blocks, is_shardable=True)
+    return Dataset(Plan.of([Block.of(table)]), blocks)
 
 
-def _split_at(rows: Pipeline, indices: Sequence[int]) -> list[Dataset]:
-    parts = [rows.limit(end).skip(start) for start, end in zip([0, *indices], indices)]
-    return [MaterializedDataset(it) for it in (*parts, rows.skip(indices[-1]))]
+def _distinct(names: str | Sequence[str]) -> list[str]:
+    if not isinstance(names, (str, list, tuple)):
+        raise TypeError(f"expected the name of a column, or a list of names, not {names!r}")
+    if len(set(columns := listed(names))) < len(columns):
+        raise ValueError(f"expected unique column names, not {columns}")
+    return columns
+
+
+def _without(names: list[str], table: pa.Table) -> pa.Table:
+    table = table.drop_columns(names)
+    return table if table.num_columns else pa.table({})
+
+
+def _renamed(names: Sequence[str] | Mapping[str, str], table: pa.Table) -> pa.Table:
+    if isinstance(names, Mapping):
+        table.select(list(names))
+        names = [names.get(name, name) for name in table.column_names]
+    if len(_distinct(names)) != table.num_columns:
+        raise ValueError(f"the columns {table.column_names} need as many new names, not {names}")
+    return table.rename_columns(names)
+
+
+def _sampled(fraction: float, seed: int | None, tables: Iterator[pa.Table], index: int) -> Iterator[pa.Table]:
+    random = numpy.random.default_rng(None if seed is None else (index, seed))
+    return (table.filter(random.random(len(table)) < fraction) for table in tables)
 
 
 __getattr__ = getattr_of(__name__)

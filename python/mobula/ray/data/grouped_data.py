@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Callable
 
-from ...data import Pipeline
 from .._missing import getattr_of
-from . import _rows
+from ._exchanges import grouped
+from ._plans import Plan
 from ._stages import UserFunction
 from .aggregate import Count, Shortcuts, aggregated, listed
 
@@ -22,32 +24,30 @@ class GroupedData(Shortcuts):
 
     def aggregate(self, *aggs: Any) -> Dataset:
         """Returns the keys, and a column for each aggregation of `ray.data.aggregate`."""
-        return self._dataset._then(lambda rows: aggregated(rows, self._keys, aggs))
+        return self._dataset._with(aggregated(self._dataset._plan, self._keys, aggs))
 
     def count(self) -> Dataset:
         """Returns the keys, and the number of their rows as `count()`."""
         return self.aggregate(Count())
 
     def map_groups(self, fn: Callable[..., Any], **options: Any) -> Dataset:
-        """Calls a function or a class once for each group. It has the options of `map_batches`."""
-        function = UserFunction.of("map_groups", fn, options)
-        if function.batch_size is not None:
+        """Calls a function or a class once for each group. It has the options of `map_batches`.
+
+        As in Ray, a group is by default a data frame. Without pandas, it is a dictionary of arrays.
+        """
+        if options.get("batch_format", "default") == "default" and find_spec("pandas"):
+            options["batch_format"] = "pandas"
+        if options.get("batch_size") is not None:
             raise ValueError("each batch of `map_groups` is a whole group, so leave out `batch_size`")
-
-        def on_groups(rows: Pipeline) -> Pipeline:
-            keys = self._keys
-            rows = _rows.stored(_rows.having(rows, keys).sort(keys) if keys else rows)
-            counts = _rows.tables_of(rows.group_by(keys, {"(rows)": "count(*)"}))
-            return function.on_blocks(rows, (it for table in counts for it in table["(rows)"].to_pylist()))
-
-        return self._dataset._then(on_groups)
+        groups = Plan(partial(grouped, self._keys, 0), (self._dataset._plan,), is_barrier=True)
+        return self._dataset._with(groups.then(UserFunction.step("map_groups", fn, options, self._keys)))
 
     def _each(self, on: Any, aggregation: Any) -> Dataset:
-        def result(rows: Pipeline) -> Pipeline:
-            columns = listed(on) or [name for name in rows.schema().names if name not in self._keys]
-            return aggregated(rows, self._keys, [aggregation(column) for column in columns])
+        columns = listed(on) or [name for name in self._dataset.columns() or () if name not in self._keys]
+        return self.aggregate(*map(aggregation, columns))
 
-        return self._dataset._then(result)
+    def __repr__(self) -> str:
+        return f"GroupedData(dataset={self._dataset!r}, key={self._keys!r})"
 
 
 __getattr__ = getattr_of(__name__)

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import repeat
-from typing import Any, Callable
+from typing import TYPE_CHECKING, Any, Callable
 
 import numpy
 
 from ..._data.tables import pa
-from .._missing import getattr_of, refuse
+from .._missing import getattr_of, lacks, refuse
 from . import _formats
-from ._rows import cut
+from ._blocks import Block, batches, run_rows
+from ._plans import Plan
 
-# Pipelines read ahead by themselves.
+if TYPE_CHECKING:
+    from .dataset import Dataset
+
+# The stages of a dataset work ahead by themselves.
 _HINTS = ["prefetch_batches"]
 
 
@@ -25,7 +28,13 @@ class DataIterator:
 
     def iter_rows(self) -> Iterable[dict[str, Any]]:
         """Returns the rows as dictionaries."""
-        return _Repeatable(lambda: (row for table in self._tables() for row in _formats.rows_of(table)))
+
+        def rows() -> Iterator[dict[str, Any]]:
+            for table in self._tables():
+                for run in batches([table], run_rows(table)):
+                    yield from _formats.rows_of(run)
+
+        return _Repeatable(rows)
 
     def iter_batches(
         self,
@@ -43,17 +52,17 @@ class DataIterator:
         if batch_size is not None and batch_size < 1:
             raise ValueError("`batch_size` must be at least 1")
 
-        def batches() -> Iterator[Any]:
+        def converted() -> Iterator[Any]:
             tables = (table for table in self._tables() if table.num_rows)
             if local_shuffle_buffer_size:
                 random = numpy.random.default_rng(local_shuffle_seed)
-                buffers = cut(tables, repeat(local_shuffle_buffer_size))
+                buffers = batches(tables, local_shuffle_buffer_size)
                 tables = (table.take(random.permutation(table.num_rows)) for table in buffers)
-            for table in tables if batch_size is None else cut(tables, repeat(batch_size)):
+            for table in tables if batch_size is None else batches(tables, batch_size):
                 if not drop_last or batch_size in (None, table.num_rows):
                     yield _formats.batch_of(table, batch_format)
 
-        return _Repeatable(batches)
+        return _Repeatable(converted)
 
     def iter_torch_batches(
         self,
@@ -74,7 +83,7 @@ class DataIterator:
 
         if collate_fn is not None and dtypes is not None:
             raise ValueError("`dtypes` has no effect with `collate_fn`: convert the types in that function")
-        batches = self.iter_batches(batch_format="numpy", **options)
+        arrays = self.iter_batches(batch_format="numpy", **options)
 
         def tensor(name: str, column: Any) -> Any:
             if column.dtype.kind not in "biufc":
@@ -86,7 +95,7 @@ class DataIterator:
             target = (
                 device if device != "auto" else get_device() if hasattr(_session.current, "shards") else None
             )
-            for batch in batches:
+            for batch in arrays:
                 made = (
                     collate_fn(batch)
                     if collate_fn
@@ -95,6 +104,15 @@ class DataIterator:
                 yield made if target is None else _moved(made, target)
 
         return _Repeatable(tensors)
+
+    def materialize(self) -> Dataset:
+        """Reads the rows once, and keeps them in the object store."""
+        from .dataset import MaterializedDataset
+
+        return MaterializedDataset(Plan.of(map(Block.stored, self._tables())))
+
+    def __getattr__(self, name: str) -> Any:
+        raise AttributeError(lacks(f"DataIterator.{name}"))
 
 
 class _Repeatable:

@@ -1,11 +1,9 @@
-"""Offers a worker's shard of a pipeline under the names of Ray's data iterators."""
+"""Offers a worker's shard of a dataset, or that of a pipeline under the names of Ray's data iterators."""
 
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack
 from functools import partial
 from typing import Any, Callable
 
@@ -78,27 +76,33 @@ def check_datasets(datasets: Mapping[str, Any], config: DataConfig) -> None:
             raise TypeError(f"the dataset {name!r} must come from `ray.data`, or be a pipeline of Mobula")
 
 
-def shardable(datasets: Mapping[str, Any], config: DataConfig, path: str, stack: ExitStack) -> dict[str, Any]:
-    """Returns each dataset, and whether it is divided.
+def shardable(datasets: Mapping[str, Any], config: DataConfig) -> dict[str, Any]:
+    """Returns each dataset in the form that the workers get, and whether it is divided."""
 
-    Those whose shards could differ in their length, or overlap, are stored in the run's folder meanwhile.
-    """
-    folder, named = os.path.join(path, ".datasets"), config.datasets_to_split
-    stack.callback(shutil.rmtree, folder, ignore_errors=True)
-    return {
-        name: (
-            rows._shardable(os.path.join(folder, str(index))) if _is_of_ray_data(rows) else rows,
-            named == "all" or name in named,
-        )
-        for index, (name, rows) in enumerate(datasets.items())
-    }
+    def sent(rows: Any, is_divided: bool) -> tuple[Any, bool]:
+        if _is_of_ray_data(rows):
+            rows = rows._shards(is_equal=True) if is_divided else rows._portable().iterator()
+        return rows, is_divided
+
+    named = config.datasets_to_split
+    return {name: sent(rows, named == "all" or name in named) for name, rows in datasets.items()}
 
 
-def shard_of(dataset: tuple[Any, bool], me: Worker) -> Any:
-    rows, is_divided = dataset
-    index, count = (me.rank, me.size) if is_divided else (0, 1)
-    return rows._shard(index, count) if _is_of_ray_data(rows) else Shard(rows, index, count)
+def shards_of(datasets: Mapping[str, tuple[Any, bool]], me: Worker) -> dict[str, Any]:
+    # The workers of each attempt count their epochs from the start.
+    attempt = (
+        me.gather(os.urandom(8))[0] if any(hasattr(it, "dealer") for it, _ in datasets.values()) else None
+    )
+
+    def shard(rows: Any, is_divided: bool) -> Any:
+        if hasattr(rows, "dealer"):
+            return rows.shard(me.rank, me.size, attempt)
+        if not hasattr(rows, "shard"):
+            return rows
+        return Shard(rows, me.rank, me.size) if is_divided else Shard(rows, 0, 1)
+
+    return {name: shard(*dataset) for name, dataset in datasets.items()}
 
 
 def _is_of_ray_data(rows: Any) -> bool:
-    return hasattr(rows, "_is_shardable")
+    return hasattr(rows, "_shards")

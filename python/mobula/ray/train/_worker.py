@@ -11,7 +11,7 @@ from .._program import Context, enter
 from . import _session
 from ._checkpoint import Checkpoint
 from ._config import CheckpointConfig, Saved, timestamp
-from ._datasets import shard_of
+from ._datasets import shards_of
 
 # The folder, within that of a run, for the checkpoint that the workers are still copying.
 DRAFTS = ".unfinished"
@@ -56,7 +56,7 @@ class WorkerSession:
         self.me, self.plan, self.step = me, plan, me.first_step
         self.stored: Stored = me.restored or Stored([], [])
         self.context = _session.TrainContext(plan.path)
-        self.shards = {name: shard_of(rows, me) for name, rows in plan.datasets.items()}
+        self.shards = shards_of(plan.datasets, me)
 
     @property
     def checkpoint(self) -> Checkpoint | None:

@@ -64,7 +64,7 @@ class DataParallelTrainer:
         _check_run_config(self.run_config)
         failures = self.run_config.failure_config.max_failures
         with ExitStack() as stack:
-            plan = self._plan(path, checkpoint, stack)
+            plan = self._plan(path, checkpoint)
             try:
                 result = train.run(
                     work,
@@ -82,7 +82,7 @@ class DataParallelTrainer:
         remove((result.state() or Stored([], [])).dropped)
         return Result._of(path, result)
 
-    def _plan(self, path: str, checkpoint: Checkpoint | None, stack: ExitStack) -> Plan:
+    def _plan(self, path: str, checkpoint: Checkpoint | None) -> Plan:
         function = self.train_loop_per_worker
         if _takes_config(function):
             function = partial(function, self.train_loop_config or {})
@@ -93,7 +93,7 @@ class DataParallelTrainer:
             path,
             first,
             self.run_config.checkpoint_config,
-            shardable(self.datasets, self.dataset_config, path, stack),
+            shardable(self.datasets, self.dataset_config),
             caller,
         )
 

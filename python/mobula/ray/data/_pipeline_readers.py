@@ -1,24 +1,50 @@
-"""The columns that a path states, as `sales/year=2024` does.
+"""Reads tables with the types that pipelines give them, for `DataContext.use_pipeline_readers`.
 
-They follow the rules of `features/data/src/source/partitions.rs` for the folders below a path.
+A pipeline takes columns only from the folders below a path, and Ray also from those in the path. These follow
+the rules of `features/data/src/source/partitions.rs`.
 """
 
 from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from itertools import groupby, takewhile
-from typing import Any
+from typing import Any, Callable
 from urllib.parse import unquote
 
 from ..._data.tables import pa
+from ...data import Pipeline
+from ._blocks import Block, shaped
+from ._formats import without_pickles
+from ._plans import Run
 
 NULL = "__HIVE_DEFAULT_PARTITION__"
 INTEGER = re.compile(r"0|-?[1-9][0-9]{0,17}")
+# The rows that are fetched from a pipeline at a time.
+READ_ROWS = 1024
 
 
-def runs(paths: Sequence[str], wanted: Sequence[str] | None) -> list[tuple[list[str], dict[str, Any]]]:
+def read(reader: Callable[..., Pipeline], paths: Sequence[Any], wanted: Sequence[str] | None) -> Pipeline:
+    names = [str(os.fspath(it)).removeprefix("local://").removeprefix("file://") for it in paths]
+    names = [it if "://" in it else os.path.abspath(os.path.expanduser(it)) for it in names]
+    parts = []
+    for run, constants in _runs(names, wanted):
+        own = [column for column in wanted or () if column not in constants] or None
+        # One reader takes each file only once.
+        for files in [run] if len(set(run)) == len(run) else run:
+            rows = reader(files, columns=own)
+            parts.append(rows.map(partial(_added, constants, wanted)) if constants else rows)
+    return Pipeline.union(*parts) if parts[1:] else parts[0]
+
+
+def blocks_of(pipeline: Callable[[], Pipeline], run: Run) -> Iterator[Block]:
+    tables = map(without_pickles, pipeline().iter_batches(READ_ROWS, format="arrow"))
+    return map(Block.stored, shaped(tables, run.block_bytes))
+
+
+def _runs(paths: Sequence[str], wanted: Sequence[str] | None) -> list[tuple[list[str], dict[str, Any]]]:
     """Returns each run of paths that state the same values for the `wanted` columns, with those values."""
     if not paths:
         raise ValueError("the list of paths is empty")
@@ -35,7 +61,7 @@ def runs(paths: Sequence[str], wanted: Sequence[str] | None) -> list[tuple[list[
     return [([path for path, _ in run], it) for it, run in groupby(zip(paths, values), lambda pair: pair[1])]
 
 
-def added(constants: Mapping[str, Any], wanted: Sequence[str] | None, table: pa.Table) -> pa.Table:
+def _added(constants: Mapping[str, Any], wanted: Sequence[str] | None, table: pa.Table) -> pa.Table:
     """A column that the files have themselves stays as it is."""
     for name, value in constants.items():
         if name not in table.column_names:
