@@ -17,6 +17,8 @@ from ..._data.described import PipelineError
 from .._program import context
 
 WILDCARD = re.compile(r"[*?[]")
+# The value in the name of a folder that stands for null.
+NULL_FOLDER = "__HIVE_DEFAULT_PARTITION__"
 # Other names that begin with `_`, as those of cameras do, are hidden only at the top of a folder, as in Ray.
 HIDDEN = re.compile(r"\..*|_(SUCCESS|temporary|delta_log|(common_|spark_)?metadata|(started|committed)_\d+)")
 

@@ -32,8 +32,10 @@ class Groups:
         grouped = pa.table({"id": self.ids, "value": values}).group_by("id", use_threads=False)
         return grouped.aggregate([("value", function, options)]).sort_by("id")[f"value_{function}"]
 
-    def firsts(self, table: pa.Table) -> pa.Table:
-        return table.take(self.reduce(pa.array(numpy.arange(len(table))), "min"))
+    def firsts(self, table: pa.Table, names: Sequence[str]) -> dict[str, pa.ChunkedArray]:
+        """Returns these columns for the first row of each group."""
+        rows = self.reduce(pa.array(numpy.arange(len(table))), "min") if names else None
+        return {name: table[name].take(rows) for name in names}
 
     def each(self, table: pa.Table) -> Iterator[pa.Table]:
         is_sorted = (numpy.diff(self.ids) >= 0).all()

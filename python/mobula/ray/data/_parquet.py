@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 from ..._data.tables import pa
 from . import _tensors
 from ._blocks import batches, runs
+from ._files import NULL_FOLDER
 from ._formats import MISFITS, joined, without_pickles
 from ._groups import Groups, having
 from .block import BlockMetadata
@@ -21,7 +22,6 @@ from .context import DataContext
 from .datasource import FileBasedDatasource, ReadTask
 from .datasource.file_datasink import Content, _FileDatasink
 
-NULL_FOLDER = "__HIVE_DEFAULT_PARTITION__"
 # How many files are asked for their metadata at a time.
 LISTING_THREADS = 16
 # Data that needs several blocks gets ones of this size, so that the cores finish together.

@@ -17,10 +17,10 @@ from urllib.parse import unquote
 from ..._data.tables import pa
 from ...data import Pipeline
 from ._blocks import Block, shaped
+from ._files import NULL_FOLDER
 from ._formats import without_pickles
 from ._plans import Run
 
-NULL = "__HIVE_DEFAULT_PARTITION__"
 INTEGER = re.compile(r"0|-?[1-9][0-9]{0,17}")
 # The rows that are fetched from a pipeline at a time.
 READ_ROWS = 1024
@@ -76,4 +76,6 @@ def _stated(path: str) -> dict[str, str | None]:
     folders = parts if is_folder else parts[:-1]
     fixed = folders if os.path.exists(path) else takewhile(lambda it: not re.search(r"[*?[]", it), folders)
     pairs = (folder.partition("=") for folder in fixed)
-    return {unquote(name): None if it == NULL else unquote(it) for name, sign, it in pairs if name and sign}
+    return {
+        unquote(name): None if it == NULL_FOLDER else unquote(it) for name, sign, it in pairs if name and sign
+    }

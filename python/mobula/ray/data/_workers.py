@@ -11,6 +11,7 @@ from typing import Any, Callable
 
 from ..._data.tables import pa
 from ..._runtime.session import Session
+from ..._tasks.functions import RETRIES_DEFAULT
 from .._demands import amounts_of
 from .._objects import cancel, get, put, wait
 from ..actor import ActorClass, kill
@@ -19,8 +20,6 @@ from ._blocks import Block, Part, encoded, shaped
 from ._formats import joined
 from .context import DataContext
 
-# How often a call of an actor is sent again after a crash. Tasks have the same default.
-RETRIES = 3
 # An actor has its next call already while it works on one.
 CALLS_PER_ACTOR = 2
 # How long unneeded tasks get to finish before their processes are ended.
@@ -213,7 +212,7 @@ class Workers:
         return actor if may_queue else None
 
     def _add_actor(self) -> None:
-        defaults = {"max_restarts": RETRIES, "max_task_retries": RETRIES}
+        defaults = {"max_restarts": RETRIES_DEFAULT, "max_task_retries": RETRIES_DEFAULT}
         actor = _ACTOR.options(**{**defaults, **self.options}).remote(self.sent)
         self.starting[actor.__ray_ready__.remote()] = actor
 

@@ -281,7 +281,7 @@ def aggregated(rows: Plan, keys: Sequence[str], aggregations: Sequence[Aggregate
 def _states(keys: Sequence[str], aggregations: Any, tables: Iterator[pa.Table], _: int) -> Iterator[pa.Table]:
     for table in filter(len, tables):
         groups = Groups(table, keys)
-        columns = {name: groups.firsts(table.select([name]))[name] for name in keys}
+        columns = groups.firsts(table, keys)
         for index, aggregation in enumerate(aggregations):
             states = aggregation._states(table, groups, keys)
             columns.update({f"(state {index}) {number}": it for number, it in enumerate(states)})
@@ -294,7 +294,7 @@ def _merged(keys: Sequence[str], aggregations: Any, run: Run, states: Plan) -> I
             return
         table = table.take(order_of(table, [*keys, POSITION]))
         groups = Groups(table, keys)
-        columns = {name: groups.firsts(table.select([name]))[name] for name in keys}
+        columns = groups.firsts(table, keys)
         for index, aggregation in enumerate(aggregations):
             own = [table[name] for name in table.column_names if name.startswith(f"(state {index}) ")]
             name, number = aggregation.name, 1
