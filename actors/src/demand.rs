@@ -103,13 +103,13 @@ impl From<&Demand> for Share {
 }
 
 impl Demand {
-    /// Demands `cores` CPU cores, rounded to a thousandth.
+    /// Demands `cores` CPU cores, rounded down to a thousandth.
     #[must_use]
     pub fn cpu(cores: f32) -> Self {
         Self::default().cores(cores)
     }
 
-    /// Demands a fraction of the compute capacity of one device, rounded to a thousandth;
+    /// Demands a fraction of the compute capacity of one device, rounded down to a thousandth;
     /// `device(1.0)` is a whole device, and `device(2.0)` two whole devices of one node. Set the memory
     /// of each with [`Demand::vram`]. The demand is only used for placement: it does not limit what
     /// the actor computes.
@@ -167,8 +167,8 @@ impl Demand {
         self
     }
 
-    /// Like [`counter`](Self::counter), but the amount may have a fraction. It is rounded to a
-    /// ten-thousandth, and never down to zero.
+    /// Like [`counter`](Self::counter), but the amount may have a fraction. It is rounded down to a
+    /// ten-thousandth, but never to zero.
     #[must_use]
     pub fn fraction(mut self, name: impl Into<String>, amount: f64) -> Self {
         amounts::set(&mut self.counters, &name.into(), amounts::to_parts(amount));
@@ -295,9 +295,13 @@ impl Demand {
     }
 }
 
-/// Converts to thousandths; a value that is not a number counts as zero.
+/// Converts to thousandths, rounding down, so that shares whose sum fits also fit together. A value that is
+/// not a number counts as zero.
 fn milli(whole: f32) -> u32 {
-    (whole.max(0.0) * 1_000.0).round() as u32
+    let exact = f64::from(whole.max(0.0)) * 1_000.0;
+    // As a float, 0.7 is slightly less than 0.7.
+    let rounded_down = (exact * (1.0 + f64::from(f32::EPSILON))) as u32;
+    rounded_down.max((exact >= 0.5).into())
 }
 
 /// Where an actor may be started.
@@ -363,5 +367,17 @@ mod tests {
         assert_eq!(Demand::gpu(0.5).gpu_milli, 500);
         assert_eq!(Demand::cpu(-1.0), Demand::default());
         assert_eq!(Demand::cpu(f32::NAN).cpu_milli, 0);
+        for milli in 0..100_000 {
+            assert_eq!(Demand::cpu(milli as f32 / 1_000.0).cpu_milli, milli);
+        }
+    }
+
+    #[test]
+    fn n_shares_of_one_nth_fit_into_a_whole() {
+        for n in 1..=1_000_u16 {
+            let demand = Demand::gpu(1.0 / f32::from(n)).cores(1.0 / f32::from(n));
+            assert_eq!([demand.gpu_milli, demand.cpu_milli], [1_000 / u32::from(n); 2]);
+            assert!(amounts::to_parts(1.0 / f64::from(n)) * u128::from(n) <= 10_000, "1/{n}");
+        }
     }
 }

@@ -39,10 +39,11 @@ pub fn set(counters: &mut Counters, name: &str, parts: u128) {
     };
 }
 
-/// Converts units to parts. An amount above zero has at least one part.
+/// Converts units to parts, rounding down. An amount above zero has at least one part.
 #[must_use]
 pub fn to_parts(units: f64) -> u128 {
-    let rest = (units.fract() * PARTS as f64).round() as u128;
+    // As a float, 0.7 is slightly less than 0.7, more so if it has had only 32 bits.
+    let rest = (units.fract() * PARTS as f64 + 0.000_9) as u128;
     let parts = u128::from(units as u64) * u128::from(PARTS) + rest;
     parts.max((units > 0.0).into())
 }
