@@ -200,7 +200,7 @@ TIERS = {
         "pipelines with DataFusion compiled in, as the features `sql` and `full` have it",
         EVERYTHING,
         lambda target: target.package == "mobula-data" or target == PYTHON_TESTS,
-        lambda name: name.endswith(("::test_data", "::test_lakes", "::test_sql")),
+        lambda name: name.endswith(("::test_data", "::test_exact_sql", "::test_lakes", "::test_sql")),
         "requirements.txt",
         has_doc_tests=True,
     ),

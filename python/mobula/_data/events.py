@@ -38,7 +38,8 @@ class Producer(Actor):
     def plan(self, request: Request) -> Event:
         try:
             return rows_event(pa.Table.from_batches([], self.columns(request)))
-        except Exception as error:
+        # The panic of a package in Rust is not an `Exception`.
+        except BaseException as error:
             return self.failure(readable(str(error)))
 
     def run(self, request: Request) -> Event:
@@ -55,7 +56,6 @@ class Producer(Actor):
             for table in self.rows(request):
                 self.emit(rows_event(table))
             self.emit("Done")
-        # The panic of a package in Rust is not an `Exception`.
         except BaseException as error:
             self.emit(self.failure(readable(str(error))))
 

@@ -33,7 +33,10 @@ class Query(Producer):
         self.scans = itertools.count()
 
     def columns(self, request: Request) -> pa.Schema:
-        return self.frame(request).schema()
+        frame = self.frame(request)
+        # Some mistakes show only here.
+        frame.optimized_logical_plan()
+        return frame.schema()
 
     def rows(self, request: Request) -> Iterator[pa.Table]:
         return (pa.Table.from_batches([it.to_pyarrow()]) for it in self.frame(request).execute_stream())

@@ -136,6 +136,22 @@ class Combining(TestCase):
         with self.assertRaisesRegex(mobula.PipelineError, "beyond 64 bits"):
             rows.group_by("x", half='sum(abs("sum(é)")) / 2').to_arrow()
 
+    def test_a_file_with_only_a_header_is_united_and_joined(self):
+        (self.folder / "none.csv").write_text("id,fee\n")
+        empty, rows = mobula.read_csv(self.folder / "none.csv"), mobula.from_items([{"id": 1}])
+        joins = rows.join(empty, on="id", how="left"), empty.join(rows, on="id", how="full")
+        for result in empty.union(rows), *joins:
+            self.assertEqual(rows_of(result), [{"id": 1, "fee": None}])
+
+    def test_a_query_says_if_the_columns_of_a_stage_without_rows_are_unknown(self):
+        rows = mobula.from_items([{"id": 1, "letter": "a"}])
+        none = rows.filter(lambda row: False)
+        with self.assertWarnsRegex(mobula.PipelineWarning, "has returned no rows.*`schema`"):
+            rows_of(rows.join(none.map_rows(lambda row: {"id": 1, "risk": 0.5}), on="id"))
+        with warnings.catch_warnings():
+            warnings.simplefilter("error", mobula.PipelineWarning)
+            self.assertEqual(rows_of(rows.join(none, on="id")), [])
+
     def test_a_filtered_data_frame_keeps_its_large_integers_and_loses_its_duplicates(self):
         ids = [2**60 + 1, 2**60 + 2, None]
         table = pa.table({"id": [*ids, ids[0]], "__index_level_0__": [0, 2, 3, 7]})

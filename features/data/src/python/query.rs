@@ -9,7 +9,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
 use mobula_actors::limits::DEADLINE_MAX;
 use mobula_actors::{Reply, protocol};
 use mobula_environments::ActorProcess;
@@ -22,7 +21,7 @@ use crate::batch::Batch;
 use crate::columns::indexes_of;
 use crate::control::Control;
 use crate::error::{DataError, Result};
-use crate::source::query::engine::{Engine, Failure};
+use crate::source::query::engine::{Engine, Failure, Planner};
 use crate::source::query::failed;
 use crate::source::query::statement::{Attempt, Statement};
 use crate::source::{Chunk, Source, read_all};
@@ -93,14 +92,16 @@ struct Process<'a> {
 type Scan<'a> = Box<dyn Iterator<Item = Result<RecordBatch>> + 'a>;
 
 impl Engine for InPython {
-    fn schema(&self, statement: &Statement, control: &Control) -> Result<SchemaRef, Failure> {
+    fn planner<'a>(&'a self, control: &'a Control) -> Result<Planner<'a>, Failure> {
         let process = self.start(control)?;
-        let request = process.request(statement, Attempt::SortMergeJoins);
-        match process.ask(|reply| QueryMsg::Plan(request, reply))? {
-            Event::Rows(columns) => Ok(columns.arrow().map_err(failed)?.schema()),
-            Event::OutOfMemory(cause) | Event::Failed(cause) => Err(Failure::Query(cause)),
-            Event::Read { .. } | Event::Done => Err(failed("it has no columns").into()),
-        }
+        Ok(Box::new(move |statement| {
+            let request = process.request(statement, Attempt::SortMergeJoins);
+            match process.ask(|reply| QueryMsg::Plan(request, reply))? {
+                Event::Rows(columns) => Ok(columns.arrow().map_err(failed)?.schema()),
+                Event::OutOfMemory(cause) | Event::Failed(cause) => Err(Failure::Query(cause)),
+                Event::Read { .. } | Event::Done => Err(failed("it has no columns").into()),
+            }
+        }))
     }
 
     fn execute(
@@ -145,8 +146,9 @@ impl Engine for InPython {
 }
 
 impl Engine for Scanning {
-    fn schema(&self, statement: &Statement, control: &Control) -> Result<SchemaRef, Failure> {
-        self.process.schema(statement, control).map_err(|failure| self.unreadable(failure))
+    fn planner<'a>(&'a self, control: &'a Control) -> Result<Planner<'a>, Failure> {
+        let plan = self.process.planner(control).map_err(|failure| self.unreadable(failure))?;
+        Ok(Box::new(move |statement| plan(statement).map_err(|failure| self.unreadable(failure))))
     }
 
     fn execute(

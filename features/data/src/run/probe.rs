@@ -32,12 +32,14 @@ pub(super) struct Probed {
     pub(super) schemas: Vec<SchemaRef>,
     /// The best guess for the output, which is used as long as it has no rows.
     pub(super) output: SchemaRef,
+    /// Whether that guess is only the input of a stage that has had no rows, and has refused an empty batch.
+    pub(super) is_unknown: bool,
 }
 
 impl Probed {
     /// Knows only the types of the source.
     pub(super) fn blind(source: SchemaRef) -> Self {
-        Self { schemas: vec![source.clone()], output: source }
+        Self { schemas: vec![source.clone()], output: source, is_unknown: false }
     }
 
     /// Those of the input and of the stages, with that of the output last.
@@ -45,10 +47,11 @@ impl Probed {
         [&self.schemas[..], std::slice::from_ref(&self.output)].concat()
     }
 
-    /// Improves the guess with an empty batch, as far as the stages accept one.
-    pub(super) fn guessed(self, stages: &[Stage]) -> Self {
-        let last = self.schemas[self.schemas.len() - 1].clone();
-        Self { output: derive(stages, self.schemas.clone()).map_or(last, |it| it.output), ..self }
+    /// Guesses the output with an empty batch, as far as the stages accept one.
+    pub(super) fn guessed(schemas: Vec<SchemaRef>, stages: &[Stage]) -> Self {
+        let last = schemas[schemas.len() - 1].clone();
+        let derived = derive(stages, schemas.clone()).ok().map(|it| it.output);
+        Self { is_unknown: derived.is_none(), output: derived.unwrap_or(last), schemas }
     }
 }
 
@@ -62,7 +65,7 @@ pub(super) fn derive(stages: &[Stage], mut schemas: Vec<SchemaRef>) -> Result<Pr
                 .map_err(|cause| stage.error(format!("{cause} (checked with an empty batch)")))?,
         );
     }
-    Ok(Probed { output: schemas[stages.len()].clone(), schemas })
+    Ok(Probed { output: schemas[stages.len()].clone(), schemas, is_unknown: false })
 }
 
 /// Passes the first rows of the source through the stages.
@@ -84,10 +87,9 @@ pub(super) fn sample(stages: &[Stage], source: &dyn Source, sampling: Sampling) 
     {
         sampler.take(&chunk?.rows)?;
     }
-    let output = source.outline().schema.clone();
     match sampler.failures.into_iter().next() {
         Some(error) if sampler.passed == 0 => Err(error),
-        _ => Ok(Probed { schemas: sampler.schemas, output }.guessed(stages)),
+        _ => Ok(Probed::guessed(sampler.schemas, stages)),
     }
 }
 

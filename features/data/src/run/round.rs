@@ -79,6 +79,8 @@ pub(super) struct Findings {
     pub(super) left_out: Vec<String>,
     pub(super) notes: Vec<String>,
     pub(super) memory_peak_bytes: u64,
+    /// Whether the output has no rows, and has the columns of an input because its own are unknown.
+    pub(super) lacks_columns: bool,
 }
 
 /// An input whose rows can be read.
@@ -235,6 +237,8 @@ impl<'a> Rounds<'a> {
         self.mark_if_mixed(past.plans.iter().chain([&plan]), &identity, Some(&probed))?;
         self.execute(&plan, Feed::Source(&*source, &skipped), &types, &options)?;
         self.note_lost_orders(&probed, &types.output());
+        self.findings.borrow_mut().lacks_columns =
+            probed.is_unknown && types.after(stages.len()).is_none();
         self.findings.borrow_mut().notes.extend(types.notes());
         Ok(())
     }

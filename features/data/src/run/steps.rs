@@ -108,7 +108,13 @@ impl<'a> Steps<'a> {
         self.memory_peak_bytes = self.memory_peak_bytes.max(found.memory_peak_bytes);
         let (parts, bad_rows) = output.contents()?;
         self.skipped.extend(bad_rows);
-        let (left_out, notes) = (found.left_out, found.notes);
+        let (left_out, mut notes) = (found.left_out, found.notes);
+        if let Some(stage) = step.stages.last().filter(|_| found.lacks_columns) {
+            notes.push(format!(
+                "the stage `{}` has returned no rows, so it is taken to have the columns of its input; state its `schema`",
+                stage.name
+            ));
+        }
         Ok(Stored { storage: output.storage, parts, left_out, notes, _folder: None })
     }
 }

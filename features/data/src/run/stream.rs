@@ -174,7 +174,7 @@ impl<'a> Streaming<'a> {
         if outlet.taken() == 0 {
             // An empty batch tells the program the columns.
             let schemas = (0..=stages.len()).map_while(|stage| types.after(stage)).collect();
-            let guess = Probed { schemas, output: types.output() }.guessed(&stages);
+            let guess = Probed::guessed(schemas, &stages);
             outlet.send_rows(RecordBatch::new_empty(guess.output))?;
         }
         Ok(outlet.taken())

@@ -266,7 +266,8 @@ impl Found {
             self.files = vec![file];
             return Ok(Vec::new());
         }
-        let is_folder = |path: &Path| !storage::is_s3(path) && settings.locate(path).is_dir();
+        let is_folder =
+            |path: &Path| storage::root_of(path).is_none() && settings.locate(path).is_dir();
         // The name of a folder that exists may contain brackets, which are then no wildcards.
         let is_literal = |ancestor: &&Path| !has_wildcards(ancestor) || is_folder(ancestor);
         let Some(base) = path.ancestors().find(is_literal) else {

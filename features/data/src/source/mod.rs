@@ -1,6 +1,7 @@
 //! The input of a pipeline: a numbered sequence of rows, of which any range can be read.
 
 mod batches;
+mod empty;
 mod files;
 mod footer;
 mod format;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 
-use super::{Block, BlockIndex, Chunk, Outline, Reader, Source};
+use super::{Block, BlockIndex, Chunk, Outline, Reader, Source, empty};
 use crate::error::{DataError, Result};
 use crate::memory::bytes_of;
 use crate::rules::Rules;
@@ -13,6 +13,9 @@ use crate::widening;
 
 /// Columns are matched by name, and are null in the rows of a source that lacks them.
 pub(super) fn of(tables: Vec<(String, Arc<dyn Source>)>, rules: Rules) -> Result<Arc<dyn Source>> {
+    let wanted = |name: &str| tables.iter().find_map(|(_, table)| empty::type_in(&**table, name));
+    let tables = tables.iter().map(|(name, table)| (name.clone(), empty::adapted(table, wanted)));
+    let tables = Vec::from_iter(tables);
     let outlines = || tables.iter().map(|(_, table)| table.outline());
     let mut schema = tables[0].1.outline().schema.clone();
     for other in outlines() {

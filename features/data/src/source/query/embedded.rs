@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
 use datafusion::common::TableReference;
 use datafusion::error::DataFusionError;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
@@ -11,7 +10,7 @@ use datafusion::prelude::{DataFrame, SQLOptions, SessionConfig, SessionContext};
 use futures::TryStreamExt;
 use tokio::runtime::Runtime;
 
-use super::engine::{Engine, Failure};
+use super::engine::{Engine, Failure, Planner};
 use super::memory::QueryMemory;
 use super::statement::{Attempt, Statement};
 use super::table;
@@ -22,9 +21,14 @@ use crate::error::{DataError, Result};
 pub(crate) struct Embedded;
 
 impl Engine for Embedded {
-    fn schema(&self, statement: &Statement, control: &Control) -> Result<SchemaRef, Failure> {
-        let frame = block_on(control, plan(statement, Attempt::SortMergeJoins))??;
-        Ok(frame.schema().inner().clone())
+    fn planner<'a>(&'a self, control: &'a Control) -> Result<Planner<'a>, Failure> {
+        Ok(Box::new(|statement| {
+            let frame = block_on(control, plan(statement, Attempt::SortMergeJoins))??;
+            let columns = frame.schema().inner().clone();
+            // Some mistakes show only here.
+            frame.into_optimized_plan()?;
+            Ok(columns)
+        }))
     }
 
     fn execute(

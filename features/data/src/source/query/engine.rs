@@ -9,10 +9,12 @@ use super::statement::{Attempt, Statement};
 use crate::control::Control;
 use crate::error::{DataError, Result};
 
+/// Checks a query, and returns the columns of its result.
+pub(crate) type Planner<'a> = Box<dyn Fn(&Statement) -> Result<SchemaRef, Failure> + 'a>;
+
 /// Plans and runs queries. Its functions block the thread of the job.
 pub(crate) trait Engine: Debug + Send + Sync {
-    /// Checks the query, and returns the columns of its result.
-    fn schema(&self, statement: &Statement, control: &Control) -> Result<SchemaRef, Failure>;
+    fn planner<'a>(&'a self, control: &'a Control) -> Result<Planner<'a>, Failure>;
 
     /// Runs the query, and passes its result to `write`, batch by batch.
     fn execute(

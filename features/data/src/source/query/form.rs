@@ -13,8 +13,8 @@ use serde::Deserialize;
 use super::{Tables, categories, failed};
 use crate::categories::is_ordered_text;
 use crate::error::{DataError, Result};
-use crate::source::Source;
 use crate::source::numbered::ROW;
+use crate::source::{Source, empty};
 use crate::{columns, widening};
 
 /// The table of a short form, and the second one of a join.
@@ -131,6 +131,16 @@ impl Form {
             Self::GroupBy { aggregates, .. } => list(aggregates.iter().map(|it| it.1.clone())),
             _ => String::new(),
         }
+    }
+
+    /// In a join, the keys of a table without rows take the types of the other table's.
+    pub(super) fn adapt_empty_keys(&self, tables: &mut Tables) {
+        let (Self::Join(join), [(_, left), (_, right)]) = (self, tables) else { return };
+        let type_for = |name: &str, own: &[String], others: &[String], other: &dyn Source| {
+            empty::type_in(other, others.get(own.iter().position(|key| key == name)?)?)
+        };
+        *left = empty::adapted(left, |name| type_for(name, &join.on, &join.right_on, &**right));
+        *right = empty::adapted(right, |name| type_for(name, &join.right_on, &join.on, &**left));
     }
 
     /// Fails if the tables lack a column that it names.
@@ -337,7 +347,7 @@ impl Table<'_> {
     }
 }
 
-pub(super) fn has_order_by(sql: &str) -> bool {
+fn has_order_by(sql: &str) -> bool {
     let words: Vec<_> = sql.split_whitespace().map(str::to_lowercase).collect();
     words.windows(2).any(|pair| pair == ["order", "by"])
 }

@@ -10,11 +10,12 @@ mod categories;
 #[cfg(feature = "sql")]
 mod embedded;
 pub(crate) mod engine;
+mod exact;
 mod form;
 #[cfg(feature = "sql")]
 mod memory;
+mod sites;
 pub(crate) mod statement;
-mod sums;
 #[cfg(feature = "sql")]
 mod table;
 
@@ -22,12 +23,14 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
 use tempfile::NamedTempFile;
 
 #[cfg(feature = "sql")]
 pub(crate) use self::embedded::Embedded;
 pub(crate) use self::engine::Engine;
 use self::engine::Failure;
+use self::exact::Exact;
 pub(crate) use self::form::Form;
 #[cfg(feature = "sql")]
 pub(crate) use self::form::{INPUT, OTHER};
@@ -48,6 +51,7 @@ type Tables = [(String, Arc<dyn Source>)];
 pub(crate) struct Query {
     pub(super) outline: Outline,
     statement: Statement,
+    exact: Option<Exact>,
     engine: Arc<dyn Engine>,
     bad_share: f64,
 }
@@ -62,17 +66,17 @@ impl Query {
     ) -> Result<Self> {
         let names: Vec<_> =
             tables.iter().map(|(name, it)| it.outline().as_table(name, options.rules)).collect();
+        form.adapt_empty_keys(&mut tables);
         if form.is_short() {
             tables.iter_mut().for_each(|(_, table)| *table = numbered::of(table.clone()));
         }
         let memory_bytes = options.memory_bytes as usize;
         let is_serial = matches!(form, Form::GroupBy { .. });
-        let text = sums::with_probes(form).sql(&tables)?;
-        let mut statement = Statement { text, tables, memory_bytes, is_serial };
-        let mut schema =
-            engine.schema(&statement, control).map_err(|cause| refusal(&statement, cause))?;
-        if let Some((exact, columns)) = sums::exact(form, &schema) {
-            (statement.text, schema) = (exact.sql(&statement.tables)?, columns);
+        let mut statement = Statement { text: form.sql(&tables)?, tables, memory_bytes, is_serial };
+        let (schema, exact) = checked(form, &statement, &*engine, control)
+            .map_err(|cause| refusal(&statement, cause))?;
+        if let Some(exact) = &exact {
+            statement.text.clone_from(&exact.text);
         }
         let tables = &statement.tables;
         let schema = columns::planned(&schema).map_err(failed)?;
@@ -82,7 +86,7 @@ impl Query {
             tables.iter().map(|(_, table)| table.outline()),
         );
         outline.notes.extend(categories::notes(&form.written_sql(), &schema, tables));
-        Ok(Self { outline, statement, engine, bad_share: options.bad_share })
+        Ok(Self { outline, statement, exact, engine, bad_share: options.bad_share })
     }
 
     /// The rows of the tables that cannot be read, and that the query leaves out.
@@ -148,7 +152,7 @@ impl Query {
             match self.attempt(attempt, output, control) {
                 Ok(result) => return Ok(result),
                 Err(Failure::OutOfMemory(cause)) => shortage = cause,
-                Err(Failure::Query(cause)) => return Err(failed(sums::explained(cause))),
+                Err(Failure::Query(cause)) => return Err(failed(exact::explained(cause))),
                 Err(Failure::Job(error)) => return Err(error),
             }
             tracing::debug!(target: "mobula::data", ?attempt, shortage, "a query ran out of memory");
@@ -169,11 +173,34 @@ impl Query {
             writer.write(&sample).map_err(failed)?;
         }
         let mut write = |rows: &RecordBatch| {
+            let restored = self.exact.as_ref().map(|exact| exact.restored(rows));
+            let rows = &restored.unwrap_or_else(|| Ok(rows.clone())).map_err(failed)?;
             writer.write(&columns::conform(rows, schema).map_err(failed)?).map_err(failed)
         };
         self.engine.execute(&self.statement, attempt, control, &mut write)?;
         Ok(writer.finish(None).map_err(failed)?)
     }
+}
+
+/// Returns the columns of a query, and the rewrite of the SQL in it that the user has written.
+fn checked(
+    form: &Form,
+    statement: &Statement,
+    engine: &dyn Engine,
+    control: &Control,
+) -> Result<(SchemaRef, Option<Exact>), Failure> {
+    let plan = engine.planner(control)?;
+    let columns = plan(statement)?;
+    if form.written_sql().is_empty() {
+        return Ok((columns, None));
+    }
+    let mut try_out = |text: &str| match plan(&Statement { text: text.into(), ..statement.clone() })
+    {
+        Err(Failure::Job(error)) => Err(error),
+        planned => Ok(planned.ok()),
+    };
+    let exact = Exact::of(&statement.text, &columns, &statement.tables, &mut try_out)?;
+    Ok((columns, exact))
 }
 
 /// Adds the names of the tables, and leaves out advice about a setting that users cannot change.

@@ -10,6 +10,7 @@ const PARTITION_BYTES_MIN: usize = 128 << 20;
 /// The size of DataFusion's batches that its spilling copes with, as a fraction of a partition's memory.
 const BATCHES_PER_PARTITION: usize = 256;
 
+#[derive(Clone)]
 pub(crate) struct Statement {
     pub(crate) text: String,
     pub(crate) tables: Vec<(String, Arc<dyn Source>)>,

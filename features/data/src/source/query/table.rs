@@ -14,7 +14,7 @@ use datafusion::prelude::{ParquetReadOptions, SessionContext};
 
 use crate::source::listing::has_wildcards;
 use crate::source::{Source, chunks};
-use crate::storage::{Entry, is_s3};
+use crate::storage::{Entry, root_of};
 
 /// DataFusion reads local Parquet files itself, because it can then skip columns and row groups.
 pub(super) async fn provider(
@@ -39,7 +39,7 @@ fn literal_path(file: &Entry) -> Option<String> {
         .location()
         .canonicalize()
         .ok()
-        .filter(|it| !is_s3(&file.path) && !has_wildcards(it))?;
+        .filter(|it| root_of(&file.path).is_none() && !has_wildcards(it))?;
     path.into_os_string().into_string().ok()
 }
 
