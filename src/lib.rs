@@ -77,7 +77,7 @@
 //! | `tasks` | no | functions that run anywhere in the cluster |
 //! | `pipelines` | no | data pipelines |
 //! | `data` | no | data pipelines and sentence embeddings |
-//! | `images`, `sql`, `s3` | no | pipelines with images, queries, and paths in S3 |
+//! | `images`, `sql`, `s3` | no | pipelines with images, queries, and paths in the stores of clouds |
 //! | `serve` | no | actors as HTTP services |
 //! | `websockets` | no | the WebSockets of axum, for routes of your own |
 //! | `operate` | no | `Node::from_env`, the dashboard and the autoscaler |

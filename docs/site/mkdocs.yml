@@ -163,6 +163,7 @@ nav:
           - reference/pipelines.md
           - reference/streams.md
           - reference/connectors.md
+          - reference/clouds.md
           - reference/clusters.md
           - reference/observing.md
       - reference/ray.md

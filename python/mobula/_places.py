@@ -1,19 +1,22 @@
-"""The folders and the S3 buckets in which training runs and sweeps keep their checkpoints."""
+"""The folders and the buckets in which training runs and sweeps keep their checkpoints."""
 
 from __future__ import annotations
 
 import fcntl
+import io
 import os
 import re
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import IO, Any, Union
 
+from . import _clouds
 from ._runtime.errors import MobulaError
 from ._runtime.notes import note
 
 Path = Union[str, "os.PathLike[str]"]
-Place = Union["Folder", "Bucket"]
+Place = Union["Folder", "Bucket", "OtherBucket"]
 
 # A file that is still being written, or that tests whether one can be.
 PARTIAL = ".partial"
@@ -31,6 +34,8 @@ def open_place(checkpoints: Path) -> Place:
     path = os.fspath(checkpoints)
     if path.startswith("s3://"):
         return Bucket(path)
+    if path.startswith(("gs://", "az://")):
+        return OtherBucket(path)
     # `pathlib` turns the two slashes of a URL into one.
     if not path or re.match(r"\w+:/", path):
         raise ValueError(f"`checkpoints` must be a folder, or a string `s3://bucket/prefix`, not {path!r}")
@@ -154,6 +159,64 @@ class Bucket:
 
     def remove(self, name: str) -> None:
         self.s3.delete_file(f"{self.prefix}/{name}")
+
+
+class OtherBucket:
+    """A bucket of Google, or a container of Microsoft."""
+
+    def __init__(self, url: str) -> None:
+        try:
+            _clouds.check_credentials(url.partition(":")[0])
+        except ValueError as error:
+            mistake = "`checkpoints` must be a folder, or a bucket with credentials"
+            raise ValueError(f"{mistake}: {error}") from None
+        try:
+            from obstore.store import from_url
+        except ImportError:
+            raise CheckpointError(f"{url} needs obstore: run `pip install 'mobula[cloud]'`") from None
+        self.name = url
+        scheme, _, bucket, *prefix = url.rstrip("/").split("/", 3)
+        self.prefix = "".join(prefix)
+        with failing_to("open", self), self._translating():
+            self.store = from_url(f"{scheme}//{bucket}")
+
+    def claim(self) -> Turn:
+        return Turn(self)
+
+    def release(self) -> None:
+        """A bucket has no locks."""
+
+    def names(self) -> list[str]:
+        with self._translating():
+            return [
+                it["path"].rpartition("/")[2] for it in self.store.list_with_delimiter(self.prefix)["objects"]
+            ]
+
+    def reading(self, name: str) -> IO[bytes]:
+        with self._translating():
+            return io.BytesIO(self.store.get(f"{self.prefix}/{name}").bytes())
+
+    @contextmanager
+    def writing(self, name: str) -> Iterator[IO[bytes]]:
+        with tempfile.TemporaryFile() as file:
+            yield file
+            file.seek(0)
+            with self._translating():
+                self.store.put(f"{self.prefix}/{name}", file)
+
+    def remove(self, name: str) -> None:
+        with self._translating():
+            self.store.delete(f"{self.prefix}/{name}")
+
+    @contextmanager
+    def _translating(self) -> Iterator[None]:
+        from obstore.exceptions import BaseError
+
+        try:
+            yield
+        except BaseError as error:
+            # The rest of its text is the same again, as a structure.
+            raise OSError(str(error).partition("\n\nDebug source")[0]) from error
 
 
 def _variable(*names: str) -> str | None:

@@ -1,4 +1,4 @@
-//! TLS for the clients of S3 and of the model hub.
+//! TLS for the clients of the clouds' stores and of the model hub.
 
 /// `reqwest` panics unless the process has a provider of cryptography.
 pub(crate) fn ensure_provider() {

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Callable, Union
 
+from .. import _clouds
 from .._platform import temporary_folder
 from .._runtime import features
 from .._runtime.driver import cluster_session
@@ -168,7 +169,7 @@ def _read(pipe: int, length: int, ended: int) -> bytearray | None:
 
 
 def _ask_node(session: Session, parcels: list[bytes], request: dict[str, Any]) -> Any:
-    aws = [(name.lower(), value) for name, value in os.environ.items() if name.startswith("AWS_")]
+    aws = [(name.lower(), value) for name, value in _clouds.variables().items()]
     try:
         return features.ask(session, "pipelines", {**request, "directory": os.getcwd(), "aws": aws}, parcels)
     except MobulaError as error:

@@ -7,6 +7,7 @@ import pickle
 import sys
 from collections.abc import Iterator
 
+from .. import _clouds
 from .._process.run import serve
 from .events import Event, Producer, Request
 from .lakes import Reader, cause_of
@@ -24,11 +25,13 @@ class Scan(Producer):
     def __init__(self) -> None:
         super().__init__()
         with open(sys.argv[1], "rb") as file:
-            aws, self.schema, self.pickled = pickle.load(file)
+            variables, self.schema, self.pickled = pickle.load(file)
         # The node may have been started with other credentials than the script has.
-        for name in [it for it in os.environ if it.startswith("AWS_")]:
+        for name in _clouds.variables():
             del os.environ[name]
-        os.environ.update(aws, AWS_EC2_METADATA_DISABLED="true")
+        os.environ.update(variables)
+        if not _clouds.has_chain():
+            os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 
     def columns(self, request: Request) -> pa.Schema:
         return self.schema

@@ -1,4 +1,4 @@
-"""Keeps checkpoints in a folder or in S3.
+"""Keeps checkpoints in a folder or a bucket.
 
 Each is one zip archive, which appears under its name only when it is complete. It has `state.pickle`, or
 `shard-0.pickle` and so on, and `reports.pickle`.

@@ -193,6 +193,13 @@ class Delta(AnyFormat, WithPartitions, TestCase):
     def drop(self):
         shutil.rmtree(self.path)
 
+    def test_bytes_are_refused_in_the_partition_of_a_table_that_exists(self):
+        from deltalake import DeltaTable
+
+        DeltaTable.create(self.path, pa.schema({"shard": pa.binary(), "n": pa.int64()}), partition_by="shard")
+        with self.assertRaisesRegex(PipelineError, "would change the bytes"):
+            self.write(rows(shard=[b"ab"], n=[1]), mode="append")
+
     def test_deletion_vectors_mapped_names_and_new_columns_are_honoured(self):
         from deltalake import write_deltalake
         from pyroaring import BitMap64

@@ -95,14 +95,16 @@ class Credentials(TestCase):
         }
         key = {"AWS_ACCESS_KEY_ID": "of-the-variable", "AWS_SECRET_ACCESS_KEY": "s"}
         for variables, message in [
-            ({**key, **role, "AWS_PROFILE": "work"}, "the key of-the-variable"),
+            ({**key, **role, "AWS_PROFILE": "work"}, "the key of-the-variable in eu-north-1"),
+            ({"AWS_DEFAULT_PROFILE": "work", "AWS_PROFILE": "play"}, "the key of-the-profile"),
             ({**role, "AWS_PROFILE": "work"}, "the key of-the-profile in eu-north-1"),
             (role, "the key of-the-role"),
             (pod, "the key of-the-pod"),
             ({}, "the key of-the-default"),
             ({"AWS_PROFILE": "play"}, "there is no profile `play`"),
             ({"AWS_PROFILE": "chained"}, "aws configure export-credentials"),
-            ({"AWS_SHARED_CREDENTIALS_FILE": str(self.folder / "none")}, "set AWS_ACCESS_KEY_ID"),
+            ({"AWS_SHARED_CREDENTIALS_FILE": str(self.folder / "none")}, "set AWS_ACCESS_KEY_ID.*CHAIN"),
+            ({"MOBULA_CREDENTIAL_CHAIN": "yes"}, "must be `true` or `false`"),
         ]:
             with self.subTest(message), patch.dict(os.environ, common | variables, clear=True):
                 self.assertRaisesRegex(

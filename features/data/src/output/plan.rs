@@ -247,7 +247,7 @@ impl Identity {
 
     pub(crate) fn check_versions(&self, now: &Self) -> Result<(), Difference> {
         if let Some(((name, before), (_, now))) =
-            self.steps.iter().zip(&now.steps).find(|(a, b)| a != b)
+            self.steps.iter().zip(&now.steps).find(|(a, b)| a.0 != b.0 || !continues(&a.1, &b.1))
         {
             return Err(Difference(format!(
                 "its earlier stage {name} had {before}, and now has {now}"
@@ -255,13 +255,20 @@ impl Identity {
         }
         // A plan of format 1 has no versions, so nothing is compared.
         let mut stages = (1..).zip(&self.stages).zip(self.versions.iter().zip(&now.versions));
-        match stages.find(|(_, (before, now))| before != now) {
+        match stages.find(|(_, (before, now))| !continues(before, now)) {
             Some(((number, name), (before, now))) => {
                 Err(Difference(format!("stage {number} ({name}) had {before}, and now has {now}")))
             }
             None => Ok(()),
         }
     }
+}
+
+/// The version of a Python stage ends with a digest of the modules that it imports late, if there are any.
+/// Plans up to release 0.5.0 lack that part, so it is not compared with them.
+fn continues(before: &str, now: &str) -> bool {
+    before == now
+        || now.rsplit_once(" with the imports ").is_some_and(|(earlier, _)| earlier == before)
 }
 
 fn models(schemas: &[SchemaRef]) -> BTreeSet<String> {

@@ -60,9 +60,12 @@ impl Pipeline {
 
     /// Overrides an `AWS_` environment variable for all `s3://` paths of the job: `endpoint`, `region`,
     /// `access_key_id`, `secret_access_key`, `profile`, `allow_http` and the other options of `object_store`.
+    ///
+    /// Names that begin with `google_` or `azure_` are for `gs://` and `az://` paths. With
+    /// `mobula_credential_chain` set to `true`, a job without other credentials uses the role of its machine.
     #[cfg(feature = "s3")]
     pub fn s3_option(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-        self.definition.options.storage.s3.push((name.into(), value.into()));
+        self.definition.options.storage.options.push((name.into(), value.into()));
         self
     }
 

@@ -16,6 +16,7 @@ use mobula_actors::carrier::BoxFuture;
 use mobula_decisions::placement::Device;
 use mobula_environments::{DriverRequest, MemoryGuard, PythonCode, host_module};
 use mobula_node::{Node, NodeBuilder, NodeConfig};
+use mobula_resources::process::{offered_gpus, warn_of_missing_gpus};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::{oneshot, watch};
@@ -43,6 +44,7 @@ pub fn pipeline() -> Result<String, Box<dyn Error>> {
     // What stages print arrives as events of their processes.
     let targets = Targets::new()
         .with_target("mobula::data", Level::WARN)
+        .with_target("mobula::device", Level::WARN)
         .with_target("mobula::process", Level::INFO);
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(io::stderr)
@@ -126,7 +128,7 @@ struct Request {
     #[serde(default)]
     retry_bad: bool,
     node: NodeOptions,
-    /// The working directory and the `AWS_` variables of the script, which its node may not share.
+    /// The working directory and the script's variables for all clouds, which its node may not share.
     directory: Option<PathBuf>,
     #[serde(default)]
     #[cfg_attr(not(feature = "s3"), expect(dead_code))]
@@ -229,7 +231,7 @@ impl Request {
         let pipeline = self.directory.take().into_iter().fold(pipeline, Pipeline::in_directory);
         #[cfg(feature = "s3")]
         let pipeline =
-            (self.aws.iter().filter(|(name, _)| crate::storage::credentials::is_option(name)))
+            (self.aws.iter().filter(|(name, _)| crate::storage::clouds::is_option(name)))
                 .fold(pipeline, |pipeline, (name, value)| pipeline.s3_option(name, value));
         Ok(self.bad_rows_max.into_iter().fold(pipeline, Pipeline::bad_rows_max))
     }
@@ -259,15 +261,20 @@ impl NodeOptions {
 
     /// Asking the driver takes time, so only a pipeline that needs GPUs detects them.
     fn gpu_count(&self) -> Result<usize, Fault> {
+        if self.gpus > 0 {
+            warn_of_missing_gpus(self.gpus.into());
+        }
         if self.gpus > 0 || !self.needs_gpus {
             return Ok(self.gpus.into());
         }
-        match mobula_resources::process::detect_gpus_of_any_age().len() {
-            0 => Err(Fault::new(
-                "a stage needs a GPU, but none was detected: check `nvidia-smi`, or pass the \
-                 number on this host, as in `write_parquet(gpus=1)`",
-            )),
-            count => Ok(count),
-        }
+        let cause = match offered_gpus() {
+            Ok(gpus) if !gpus.is_empty() => return Ok(gpus.len()),
+            Ok(_) => String::new(),
+            Err(cause) => format!(" (the NVIDIA driver has failed: {cause})"),
+        };
+        Err(Fault::new(format!(
+            "a stage needs a GPU, but none was detected{cause}: run `mobula check --gpus`, or pass the \
+             number on this host, as in `write_parquet(gpus=1)`"
+        )))
     }
 }

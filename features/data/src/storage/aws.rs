@@ -1,7 +1,5 @@
-//! Finds the settings and the credentials for S3: in the options of a job, the environment, or a profile.
-//!
-//! - **SK-1** Credentials come only from where the user or the platform has pointed. Without any, the client
-//!   would ask the metadata service of the instance, so a job fails before that.
+//! Finds the settings and the credentials for S3 as boto3 does: in the options of a job, the environment, or a
+//! profile.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -9,23 +7,75 @@ use std::path::PathBuf;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 
+use super::clouds::{no_credentials, variables};
+
 /// The options that choose a profile, which the client does not know.
-const PROFILE_OPTIONS: [&str; 3] = ["profile", "config_file", "shared_credentials_file"];
+const PROFILE_OPTIONS: [&str; 4] =
+    ["profile", "default_profile", "config_file", "shared_credentials_file"];
+/// With one of these, a profile stands for another identity than that of the machine.
+const IDENTITY_SETTINGS: [&str; 5] =
+    ["aws_access_key_id", "credential_process", "login_session", "role_arn", "sso_role_name"];
 
 /// The names and values in one section of the files of AWS.
 type Profile = BTreeMap<String, String>;
 
 /// A key counts first, then a profile that is named, the role of a service account, and the default profile.
-pub(super) fn builder(options: &[(String, String)]) -> io::Result<AmazonS3Builder> {
-    let names_profile = options.iter().any(|(name, _)| short(name) == "profile");
-    let is_key = |name: &str| {
-        matches!(name.parse(), Ok(Key::AccessKeyId | Key::SecretAccessKey | Key::Token))
+/// With `has_chain`, the role of the machine comes last.
+pub(super) fn builder(
+    options: &[(String, String)],
+    has_chain: bool,
+) -> io::Result<AmazonS3Builder> {
+    let (builder, choices) = stated(options)?;
+    let named = choices.get("default_profile").or_else(|| choices.get("profile"));
+    let name = named.map_or("default", String::as_str);
+    let profile = profile(name, &choices);
+    let has = |key| builder.get_config_value(&key).is_some();
+    let has_role = (has(Key::WebIdentityTokenFile) && has(Key::RoleArn))
+        || (has(Key::ContainerCredentialsFullUri) && has(Key::ContainerAuthorizationTokenFile));
+    let has_key = has(Key::AccessKeyId);
+    let is_public = builder.get_config_value(&Key::SkipSignature).is_some_and(|it| it == "true");
+    let builder = match &profile {
+        Ok(Some(profile)) => with_place(builder, profile),
+        _ => builder,
     };
-    let variables = std::env::vars_os().filter_map(|(name, value)| {
-        let name = name.into_string().ok().filter(|it| it.starts_with("AWS_"))?.to_lowercase();
-        let applies = is_option(&name) && !(names_profile && is_key(&name));
-        applies.then_some((name, value.into_string().ok()?))
-    });
+    if is_public && !has_key {
+        return Ok(builder.with_access_key_id("").with_secret_access_key(""));
+    }
+    if has_key || (has_role && named.is_none()) {
+        return Ok(builder);
+    }
+    match profile? {
+        None if name != "default" => Err(io::Error::other(format!(
+            "there is no profile `{name}`; `aws configure list-profiles` shows those that exist"
+        ))),
+        Some(profile) if IDENTITY_SETTINGS.iter().any(|it| profile.contains_key(*it)) => {
+            with_credentials(builder, name, &profile)
+        }
+        _ if has_chain => Ok(builder),
+        _ => Err(no_credentials(
+            "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE, or AWS_SKIP_SIGNATURE=true",
+        )),
+    }
+}
+
+pub(super) fn is_option(name: &str) -> bool {
+    name.parse::<Key>().is_ok() || PROFILE_OPTIONS.contains(&short(name))
+}
+
+fn short(name: &str) -> &str {
+    name.strip_prefix("aws_").unwrap_or(name)
+}
+
+/// Returns what the variables and the options say to the client, and about profiles. A job that names a profile
+/// takes neither the key nor the profile of the variables.
+fn stated(options: &[(String, String)]) -> io::Result<(AmazonS3Builder, Profile)> {
+    let is_profile = |name: &str| ["profile", "default_profile"].contains(&short(name));
+    let names_profile = options.iter().any(|(name, _)| is_profile(name));
+    let is_identity = |name: &str| {
+        is_profile(name)
+            || matches!(name.parse(), Ok(Key::AccessKeyId | Key::SecretAccessKey | Key::Token))
+    };
+    let variables = variables("aws_").filter(|(name, _)| !(names_profile && is_identity(name)));
     let (mut builder, mut choices) = (AmazonS3Builder::new(), Profile::new());
     for (name, value) in variables.chain(options.iter().cloned()) {
         if PROFILE_OPTIONS.contains(&short(&name)) {
@@ -35,41 +85,22 @@ pub(super) fn builder(options: &[(String, String)]) -> io::Result<AmazonS3Builde
         }
     }
     choices.retain(|_, value| !value.is_empty());
-    let has = |key| builder.get_config_value(&key).is_some();
-    if has(Key::AccessKeyId) {
-        return Ok(builder);
-    }
-    if builder.get_config_value(&Key::SkipSignature).is_some_and(|it| it == "true") {
-        return Ok(builder.with_access_key_id("").with_secret_access_key(""));
-    }
-    let has_role = (has(Key::WebIdentityTokenFile) && has(Key::RoleArn))
-        || (has(Key::ContainerCredentialsFullUri) && has(Key::ContainerAuthorizationTokenFile));
-    let name = match choices.get("profile") {
-        Some(name) => name,
-        None if has_role => return Ok(builder),
-        None => "default",
-    };
-    match profile(name, &choices)? {
-        Some(profile) => with_profile(builder, name, &profile),
-        None if name == "default" => Err(io::Error::other(
-            "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE, or AWS_SKIP_SIGNATURE=true for a public bucket",
-        )),
-        None => Err(io::Error::other(format!(
-            "there is no profile `{name}`; `aws configure list-profiles` shows those that exist"
-        ))),
-    }
+    Ok((builder, choices))
 }
 
-/// Whether a job can use an option. Variables such as `AWS_PAGER` are meant for other programs.
-pub(crate) fn is_option(name: &str) -> bool {
-    name.parse::<Key>().is_ok() || PROFILE_OPTIONS.contains(&short(name))
+/// The region and the endpoint of a profile count whichever credentials are used.
+fn with_place(mut builder: AmazonS3Builder, profile: &Profile) -> AmazonS3Builder {
+    let settings =
+        [("region", Key::Region), ("services.s3", Key::Endpoint), ("endpoint_url", Key::Endpoint)];
+    for (setting, key) in settings {
+        if let (Some(value), None) = (profile.get(setting), builder.get_config_value(&key)) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    builder
 }
 
-fn short(name: &str) -> &str {
-    name.strip_prefix("aws_").unwrap_or(name)
-}
-
-fn with_profile(
+fn with_credentials(
     mut builder: AmazonS3Builder,
     name: &str,
     profile: &Profile,
@@ -87,11 +118,6 @@ fn with_profile(
     for setting in credentials.iter().chain(&["aws_session_token", "role_session_name"]) {
         if let Some(value) = profile.get(*setting) {
             builder = builder.with_config(setting.parse()?, value);
-        }
-    }
-    for (setting, key) in [("region", Key::Region), ("endpoint_url", Key::Endpoint)] {
-        if let (Some(value), None) = (profile.get(setting), builder.get_config_value(&key)) {
-            builder = builder.with_config(key, value);
         }
     }
     // Its endpoint would be ignored, and the data would go to Amazon instead.
@@ -122,8 +148,12 @@ fn profile(name: &str, choices: &Profile) -> io::Result<Option<Profile>> {
                 read.map_err(|cause| io::Error::other(format!("{}: {cause}", path.display())))?
             }
         };
-        if let Some(section) = section(&text, name) {
-            found.get_or_insert_default().extend(section);
+        if let Some(mut own) = section(&text, name) {
+            let services =
+                own.get("services").and_then(|it| section(&text, &format!("services {it}")));
+            let endpoint = services.and_then(|mut it| it.remove("s3.endpoint_url"));
+            own.extend(endpoint.map(|url| ("services.s3".to_owned(), url)));
+            found.get_or_insert_default().extend(own);
         }
     }
     Ok(found)

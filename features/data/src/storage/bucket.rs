@@ -1,17 +1,17 @@
-//! A bucket of S3, or of a compatible store that supports conditional writes.
+//! A bucket of S3, Google Cloud Storage or Azure Blob Storage, or of a compatible store with conditional writes.
 
 use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use object_store::aws::{AmazonS3, S3CopyIfNotExists};
 use object_store::path::Path as Key;
 use object_store::{
     Error, GetOptions, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode,
@@ -28,23 +28,27 @@ const BLOCK_BYTES: u64 = 2 << 20;
 const BLOCKS_MAX: usize = 64;
 const CREATE_ATTEMPTS_MAX: u32 = 4;
 const CREATE_PAUSE: Duration = Duration::from_millis(200);
+const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
 pub(super) struct Bucket {
-    /// `s3://` and the name.
+    /// The scheme and the name, as in `s3://shop`.
     root: String,
-    client: AmazonS3,
+    client: Arc<dyn ObjectStore>,
     runtime: Handle,
 }
 
 impl Bucket {
     /// `path` starts with the name of the bucket.
-    pub(super) fn connect(path: &str, options: &[(String, String)]) -> io::Result<Self> {
+    pub(super) fn connect(
+        scheme: &str,
+        path: &str,
+        options: &[(String, String)],
+    ) -> io::Result<Self> {
         crate::tls::ensure_provider();
         let name = path.split('/').next().unwrap_or_default();
-        let builder = super::credentials::builder(options)?.with_bucket_name(name);
-        let client = builder.with_copy_if_not_exists(S3CopyIfNotExists::Multipart).build()?;
-        Ok(Self { root: format!("s3://{name}"), client, runtime: Handle::current() })
+        let client = super::clouds::client(scheme, name, options)?;
+        Ok(Self { root: format!("{scheme}://{name}"), client, runtime: Handle::current() })
     }
 
     fn key(&self, path: &Path) -> io::Result<Key> {
@@ -94,9 +98,22 @@ impl Bucket {
         let draft = self.key(&path.with_file_name(draft_name()))?;
         self.upload(file, &draft).await?;
         let copied = self.client.copy_if_not_exists(&draft, &key).await;
+        if self.root.starts_with("az:")
+            && matches!(copied, Ok(()) | Err(Error::AlreadyExists { .. }))
+        {
+            tokio::time::timeout(COPY_TIMEOUT, self.await_copy(&key)).await??;
+        }
         // Without the right to delete, a hidden file stays.
         let _ = self.client.delete(&draft).await;
         Ok(copied)
+    }
+
+    /// Azure may answer before it has copied. Until then, the object is empty, and its source must stay.
+    async fn await_copy(&self, key: &Key) -> io::Result<()> {
+        while self.client.head(key).await?.size == 0 {
+            tokio::time::sleep(CREATE_PAUSE).await;
+        }
+        Ok(())
     }
 
     async fn upload(&self, file: &NamedTempFile, key: &Key) -> io::Result<()> {

@@ -1,10 +1,12 @@
-//! Files on a disk or in S3, behind one blocking interface.
+//! Files on a disk or in a bucket, behind one blocking interface.
 
 #[cfg(feature = "s3")]
-pub(crate) mod credentials;
-mod local;
+mod aws;
 #[cfg(feature = "s3")]
-mod s3;
+mod bucket;
+#[cfg(feature = "s3")]
+pub(crate) mod clouds;
+mod local;
 
 use std::io::{self, BufReader, Read};
 use std::ops::Range;
@@ -55,7 +57,7 @@ pub(crate) trait Storage: Send + Sync {
 #[derive(Clone, Default)]
 pub(crate) struct Settings {
     #[cfg_attr(not(feature = "s3"), expect(dead_code))]
-    pub(crate) s3: Vec<(String, String)>,
+    pub(crate) options: Vec<(String, String)>,
     /// Where relative paths begin, unless that is the working directory of this process.
     pub(crate) directory: Option<Arc<Path>>,
 }
@@ -67,7 +69,7 @@ pub(crate) struct Entry {
     directory: Option<Arc<Path>>,
     pub(crate) bytes: u64,
     pub(crate) modified_us: i64,
-    /// Identifies the content of an object in S3.
+    /// Identifies the content of an object in a bucket.
     #[cfg_attr(not(feature = "s3"), expect(dead_code))]
     e_tag: Option<String>,
 }
@@ -94,10 +96,6 @@ fn locate(directory: Option<&Path>, path: &Path) -> PathBuf {
     directory.map_or_else(|| path.into(), |directory| directory.join(path))
 }
 
-pub(crate) fn is_s3(path: &Path) -> bool {
-    path.to_string_lossy().starts_with("s3://")
-}
-
 impl Settings {
     /// Spells a path in the one way that does not depend on the working directory.
     pub(crate) fn absolute(&self, path: &Path) -> PathBuf {
@@ -117,13 +115,19 @@ pub(crate) fn root_of(path: &Path) -> Option<PathBuf> {
 /// The storage that holds `path`. Call it within the context of a runtime.
 pub(crate) fn of(path: &Path, settings: &Settings) -> io::Result<Arc<dyn Storage>> {
     match path.to_string_lossy().split_once("://") {
-        None if path.starts_with("s3:") => Err(io::Error::other(
-            "one slash is missing after `s3:`; pass it as text, since `pathlib.Path` removes it",
-        )),
+        None if let Some(scheme) = ["s3:", "gs:", "az:"].iter().find(|it| path.starts_with(it)) => {
+            Err(io::Error::other(format!(
+                "one slash is missing after `{scheme}`; pass it as text, since `pathlib.Path` removes it"
+            )))
+        }
         None => Ok(Arc::new(local::Local { directory: settings.directory.clone() })),
         #[cfg(feature = "s3")]
-        Some(("s3", rest)) => Ok(Arc::new(s3::Bucket::connect(rest, &settings.s3)?)),
-        Some(_) => Err(io::Error::other("expected a local path or, with the feature `s3`, s3://")),
+        Some((scheme @ ("s3" | "gs" | "az"), rest)) => {
+            Ok(Arc::new(bucket::Bucket::connect(scheme, rest, &settings.options)?))
+        }
+        Some(_) => Err(io::Error::other(
+            "expected a local path or, with the feature `s3`, s3://, gs:// or az://",
+        )),
     }
 }
 

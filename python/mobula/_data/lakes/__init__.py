@@ -6,7 +6,8 @@ Invariants:
 - **LK-1** A pipeline reads one version of one table, and its description names both.
 - **LK-2** A write is one commit, which follows the last row. If anything fails, the table is unchanged.
 - **LK-3** A value is stored exactly, or refused.
-- **LK-4** No package gets a location for which it would ask a metadata service for credentials.
+- **LK-4** No package gets a location for which it would ask a metadata service for credentials,
+  unless the user has chosen that.
 """
 
 from __future__ import annotations

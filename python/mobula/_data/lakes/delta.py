@@ -97,7 +97,9 @@ def _schema(table: deltalake.DeltaTable) -> pa.Schema:
 
 def _checked(batch: pa.RecordBatch, partitions: list[str]) -> pa.RecordBatch:
     for name in partitions:
-        for value in {"", b"", "__HIVE_DEFAULT_PARTITION__"} & set(batch[name].unique().to_pylist()):
+        if any(isinstance(it, bytes) for it in batch[name].drop_null()[:1].to_pylist()):
+            raise ValueError(f"Delta Lake would change the bytes in the partition `{name}`; use text")
+        for value in {"", "__HIVE_DEFAULT_PARTITION__"} & set(batch[name].unique().to_pylist()):
             text = value or "the empty text"
             raise ValueError(f"Delta Lake would read {text!s} in the partition `{name}` as null; replace it")
     return batch

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from pyarrow.fs import FSSpecHandler, PyFileSystem
 from pyiceberg.catalog import Catalog
 from pyiceberg.exceptions import NoSuchTableError
 from pyiceberg.expressions import AlwaysTrue
@@ -18,17 +19,31 @@ from pyiceberg.io import PY_IO_IMPL
 from pyiceberg.io.pyarrow import PyArrowFileIO, _dataframe_to_data_files, schema_to_pyarrow
 from pyiceberg.table import DataScan, StaticTable
 
+from ... import _clouds
 from ..tables import pa
 from . import columns, iceberg_rows, storage
 
 # The rows of a file are in memory, and are copied when they are split into partitions and encoded.
 FILES_PER_MEMORY = 8
+# The properties of a catalog, and obstore's names for them.
+GOOGLE_OPTIONS = {"gcs.oauth2.token": "bearer_token", "gcs.service.host": "base_url"}
+AZURE_OPTIONS = {
+    "adls.account-name": "account_name",
+    "adls.account-key": "account_key",
+    "adls.sas-token": "sas_key",
+    "adls.token": "token",
+    "adls.client-id": "client_id",
+    "adls.client-secret": "client_secret",
+    "adls.tenant-id": "tenant_id",
+}
 
 
 class CheckedFiles(PyArrowFileIO):  # type: ignore[misc]
     """Opens only what `storage.py` permits. The settings of a catalog count before the variables."""
 
     def _initialize_fs(self, scheme: str, netloc: str | None = None) -> Any:
+        if scheme in storage.OTHER_SCHEMES:
+            return self._other_store(scheme, netloc or "")
         if not storage.is_in_s3(scheme):
             return super()._initialize_fs(scheme, netloc)
         s3 = storage.S3.from_variables()
@@ -48,6 +63,19 @@ class CheckedFiles(PyArrowFileIO):  # type: ignore[misc]
         settings.update({"s3.region": s3.region, "s3.endpoint": s3.endpoint})
         merged = {name: it for name, it in [*settings.items(), *given.items()] if it}
         return PyArrowFileIO(merged).fs_by_scheme(scheme, netloc)
+
+    def _other_store(self, scheme: str, netloc: str) -> Any:
+        """pyarrow's own clients have other variables, and always end at the metadata service."""
+        names = GOOGLE_OPTIONS if scheme in _clouds.GOOGLE_SCHEMES else AZURE_OPTIONS
+        # A catalog hands out a token for each account, under the name of its host.
+        names = {**names, f"adls.sas-token.{netloc.rpartition('@')[2]}": "sas_key"}
+        options = {option: self.properties[name] for name, option in names.items() if name in self.properties}
+        _clouds.check_credentials(scheme, options)
+        try:
+            from obstore.fsspec import FsspecStore
+        except ModuleNotFoundError:
+            raise ValueError(f"`{scheme}://` needs obstore: run `pip install 'mobula[cloud]'`") from None
+        return PyFileSystem(FSSpecHandler(FsspecStore(scheme, config=options, skip_instance_cache=True)))
 
 
 CHECKED = {PY_IO_IMPL: f"{__name__}.{CheckedFiles.__name__}"}
