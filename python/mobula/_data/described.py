@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import pickle
 import sys
 import tempfile
@@ -12,6 +11,7 @@ from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Callable, Union
 
+from .. import _clouds
 from .._runtime import parcel
 from .._runtime.environment import Setup
 from .._runtime.errors import MobulaError, SerializationError
@@ -76,8 +76,7 @@ class Scanned:
 
     def pickled(self) -> bytes:
         """The reader comes last, because loading it imports its package, which the plan does not need."""
-        aws = {name: it for name, it in os.environ.items() if name.startswith("AWS_")}
-        return pickle.dumps((aws, self.reader.schema, pickle.dumps(self.reader)))
+        return pickle.dumps((_clouds.variables(), self.reader.schema, pickle.dumps(self.reader)))
 
 
 def stages_in(value: Any) -> Iterator[Stage]:

@@ -1,4 +1,4 @@
-"""Finds the user's modules that code may import later, for an actor that outlives their files."""
+"""Finds the user's modules that code may import later, for fingerprints and detached actors."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import os
 import sys
 import warnings
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from importlib.machinery import ModuleSpec, PathFinder
@@ -26,9 +26,13 @@ IMPORT_FUNCTIONS = frozenset({"import_module", "__import__"})
 
 def completed(snapshot: Snapshot) -> Snapshot:
     """Adds what these modules import, and what the code that was sent by value imports. Nothing is run."""
+    return with_imports(snapshot, filter(None, (reference() for reference in pickling.sent_code.valuerefs())))
+
+
+def with_imports(snapshot: Snapshot, codes: Iterable[CodeType]) -> Snapshot:
+    """Adds the user's modules that these modules and this code import, directly or not."""
     sources, room = dict(snapshot), ADDED_BYTES_MAX
-    sent = filter(None, (reference() for reference in pickling.sent_code.valuerefs()))
-    wanted = deque(name for code in sent for name in _imports(code, ""))
+    wanted = deque(name for code in codes for name in _imports(code, ""))
     wanted += (name for module in snapshot.items() for name in _imports_of_module(*module))
     #: For each name that was looked for, the folders of its submodules.
     folders: dict[str, Sequence[str]] = {"": sys.path}

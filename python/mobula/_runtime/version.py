@@ -31,14 +31,24 @@ def version_of(code: Any) -> str:
     return Digests().of_deep(code).hex()[:12]
 
 
-def version_of_stage(code: Any, plan: str) -> str:
-    """Like `version_of`, which since Python 3.14 also covers the line of a class that has annotations.
+def version_of_stage(code: Any, plan: str = "") -> str:
+    """Returns the fingerprint by which pipelines and sweeps compare their code with that of stored results.
 
-    A job whose stored `plan` has such a version from release 0.5.0 or earlier keeps it.
+    It is like `version_of`, followed by a digest of the modules that the code imports only when it runs.
+    Since Python 3.14, `version_of` also covers the line of a class that has annotations. Only a job whose
+    stored `plan` has such a version from release 0.5.0 or earlier keeps it.
     """
+    from .late_imports import with_imports
+
     if plan and sys.version_info >= (3, 14) and (earlier := version_of(code)) in plan:
         return earlier
-    return WithoutAnnotations().of_deep(code).hex()[:12]
+    digests = WithoutAnnotations()
+    version = digests.of_deep(code).hex()[:12]
+    covered = {name: digests.modules[name] for name in sorted(digests.covered)}
+    codes = [value for value, _ in digests.known.values() if isinstance(value, CodeType)]
+    late = [it.text for name, it in sorted(with_imports(covered, codes).items()) if name not in covered]
+    # `features/data/src/output/plan.rs` knows these words.
+    return f"{version} with the imports {digest(late).hex()[:12]}" if late else version
 
 
 def texts_in(code: Any) -> set[str]:
@@ -51,6 +61,8 @@ def texts_in(code: Any) -> set[str]:
 class Digests:
     def __init__(self) -> None:
         self.modules = sources.snapshot()
+        #: The modules whose sources have counted.
+        self.covered: set[str] = set()
         # The values are kept, so that no id is used twice.
         self.known: dict[int, tuple[Any, bytes]] = {}
 
@@ -99,6 +111,7 @@ class Digests:
                 used.add(current)
                 package = getattr(sys.modules.get(current), "__package__", None)
                 pending.extend(sources.imports_in(ast.parse(self.modules[current].text), package))
+        self.covered |= used
         return [name.encode(), *(self.modules[it].text for it in sorted(used))]
 
 

@@ -1,4 +1,4 @@
-"""Keeps the trials of a sweep in a folder or in S3, as one zip archive each.
+"""Keeps the trials of a sweep in a folder or a bucket, as one zip archive each.
 
 `docs/internals/formats.md` has the format.
 """
@@ -18,7 +18,7 @@ from .._runtime import pickling, raised
 from .._runtime.errors import SerializationError
 from .._runtime.notes import note
 from .._runtime.reach import own_functions
-from .._runtime.version import version_of
+from .._runtime.version import version_of, version_of_stage
 from .bounds import Bounds, described, difference
 from .searches import is_plain
 from .trials import Record
@@ -119,6 +119,12 @@ class Storage:
             if count := sum(it.get(part) != self.code[part] for it in comparable):
                 what = f"the code of the {part} has changed since {count} of the trials in {self.place.name}"
                 note(f"{what} ran, and their results are kept: use another folder to start afresh")
+        alike = [it for it in comparable if it.get("objective") == self.code["objective"]]
+        now = self.code["fingerprint"]
+        if count := sum(it.get("fingerprint", now) != now for it in alike):
+            what = f"values or modules that the objective uses have changed since {count} of the trials"
+            remedy = "use another folder to start afresh"
+            note(f"{what} in {self.place.name} ran, and their results are kept: {remedy}")
 
     def _unpack(self, number: int, archive: ZipFile) -> Record:
         summary, names = json.loads(archive.read("trial.json")), archive.namelist()
@@ -141,7 +147,7 @@ class Storage:
 
 
 def code_of(objective: Callable[..., object], samplers: Iterable[Any]) -> dict[str, str]:
-    """The values of variables do not count, because one such as a path or a time may differ in each run."""
+    """The digests of the `objective` and the `space` cover only functions, as in release 0.5.0."""
 
     def digest(roots: Iterable[Any]) -> str:
         return version_of({version_of(it.__code__) for root in roots for it in own_functions(root)})
@@ -150,6 +156,7 @@ def code_of(objective: Callable[..., object], samplers: Iterable[Any]) -> dict[s
         "python": sys.implementation.cache_tag,
         "objective": digest([objective]),
         "space": digest(samplers),
+        "fingerprint": version_of_stage(objective),
     }
 
 

@@ -3,6 +3,7 @@
 import datetime
 import json
 import os
+import re
 import threading
 import unittest
 
@@ -171,6 +172,26 @@ class Pipelines(TestCase):
         for count, message in [(1, "^$"), (1, "^$"), (20, "had the code")]:
             (self.folder / "limits.py").write_text(f"COUNT = {count}")
             self.assertRegex(self.run_program(source).stderr, message)
+
+    def test_an_edit_in_a_module_that_a_stage_imports_late_is_noticed(self):
+        source = """
+            import mobula
+            def step(rows):
+                import rates
+                return rows[: rates.COUNT]
+            mobula.read_parquet("in.*").map(step).write_parquet("out")
+        """
+
+        def errors(count):
+            (self.folder / "rates.py").write_text(f"COUNT = {count}")
+            return self.run_program(source).stderr
+
+        self.assertEqual([errors(1), errors(1)], ["", ""])
+        self.assertIn("had the code", errors(20))
+        # Up to release 0.5.0, a plan had only the first part of the version.
+        plan = self.out / "_plan.json"
+        plan.write_text(re.sub(r" with the imports \w+", "", plan.read_text()))
+        self.assertEqual(errors(1), "")
 
     def test_a_stated_version_replaces_that_of_its_function_only(self):
         def run(start, count, version):

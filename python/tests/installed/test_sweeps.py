@@ -219,6 +219,8 @@ class Sweeps(WithNode):
 
         notes_of(source, "first")
         self.assertNotIn("has changed", notes_of(f"# Moved down.\n{source}", "second"))
+        self.assertNotIn("changed", notes_of(f"# Moved down.\n{source}", "first"))
+        self.assertIn("values or modules that the objective uses", notes_of(source, "second"))
         self.assertIn("the objective has changed", notes_of(source.replace("+ 1", "- 1"), "first"))
         self.assertIn("the space has changed", notes_of(source.replace("2", "3"), "first"))
 
