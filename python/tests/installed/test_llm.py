@@ -56,6 +56,10 @@ class Command(TestCase):
         response = connection.getresponse()
         return connection, response, json.loads(response.readline()[len("data: ") :])["pid"]
 
+    def test_an_adapter_is_not_loaded_into_one_of_several_replicas(self):
+        for path in "/v1/load_lora_adapter", "/v1/unload_lora_adapter":
+            self.assertEqual(self.ask(path, {"lora_name": "legal"}).status, 409)
+
     def test_requests_pass_whole_with_the_key_of_the_server_and_only_below_v1(self):
         request = said("é", tools=[{"type": "function"}], min_p=0.1)
         self.assertEqual(self.ask(CHAT, request).json["request"], request)
@@ -147,6 +151,12 @@ class Scripts(WithNode):
             eventually(lambda: request("/v1/models").json.items() >= {"pid": pid, "trials": 1}.items())
             self.assertEqual(request(CHAT, said("hi", hang=True)).status, 504)
             eventually(lambda: has_ended(pid) and request(CHAT, said("hi")).status == 200)
+
+    def test_the_base_model_never_answers_for_an_adapter_or_against_the_users_variable(self):
+        strict = mobula.Env(variables={"VLLM_SKIP_MODEL_NAME_VALIDATION": "0"})
+        for flags, env in (["re", "--enable_lora"], None), ([], strict):
+            with mobula.llm.start("lora", [*FAKE_MODEL, *flags], env=env) as llm, client_of(llm) as client:
+                self.assertRaises(openai.NotFoundError, complete, client, "hi")
 
     def test_a_trusted_proxy_names_the_client(self):
         start = mobula.llm.start

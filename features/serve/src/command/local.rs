@@ -115,7 +115,7 @@ impl Local<'_> {
     fn plan(&self, interface: Interface) -> Plan {
         let HostArgs { mut settings, needs, .. } = self.host.clone();
         if let Target::Command(words) = self.target {
-            settings.concurrency.get_or_insert_with(|| servers::slots(words));
+            settings.concurrency.get_or_insert_with(|| servers::slots(words, &settings.replicas));
         }
         Plan { name: self.host.name(self.target), interface, settings, needs, is_detached: false }
     }

@@ -148,7 +148,9 @@ impl Start {
         };
         settings.token = token;
         if interface == Interface::Model {
-            settings.concurrency.get_or_insert_with(|| servers::slots(&code.command));
+            settings
+                .concurrency
+                .get_or_insert_with(|| servers::slots(&code.command, &settings.replicas));
         }
         let (key, plan) =
             (format!("service {name}"), Plan { name, interface, settings, needs, is_detached });

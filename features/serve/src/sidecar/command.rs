@@ -10,6 +10,8 @@ use crate::limits::{MODEL_HEALTH_TIMEOUT, SERVER_HEALTH_TIMEOUT};
 pub(super) const PORT: &str = "{port}";
 pub(super) const SOCKET: &str = "{socket}";
 pub(super) const KEY: &str = "{key}";
+/// Lets vLLM answer a request for any model with its base model.
+pub(super) const ANY_MODEL_NAME: &str = "VLLM_SKIP_MODEL_NAME_VALIDATION";
 
 /// The command of an HTTP server. See [`Sidecar`](crate::Sidecar) for an example.
 ///
@@ -46,11 +48,14 @@ impl ServerCommand {
     /// each request. Other users of its host can read a key in the command, and reach the routes that need
     /// none. Only `{socket}` keeps them out.
     ///
-    /// vLLM is told to accept any model name, so that clients need no change after an update. A server that
-    /// leaves requests unanswered must show that it can generate one token, or it counts as unhealthy.
+    /// vLLM is told to accept any model name, so that clients need no change after an update, unless it has
+    /// `--enable-lora`: then the name chooses an adapter. A server that leaves
+    /// requests unanswered must show that it can generate one token, or it counts as unhealthy.
     pub fn model(words: impl IntoIterator<Item: Into<String>>) -> Self {
         let command = Self::new(words).env("LLAMA_API_KEY", KEY).env("VLLM_API_KEY", KEY);
-        let command = command.env("VLLM_SKIP_MODEL_NAME_VALIDATION", "1");
+        let has_adapters =
+            command.words.iter().any(|it| it.replace('_', "-").contains("--enable-lora"));
+        let command = if has_adapters { command } else { command.env(ANY_MODEL_NAME, "1") };
         Self { has_key: true, ..command }
             .health_path("/health")
             .health_timeout(MODEL_HEALTH_TIMEOUT)

@@ -15,7 +15,7 @@ use mobula_resources::store::secret;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
-use super::command::{KEY, PORT, SOCKET, ServerCommand};
+use super::command::{ANY_MODEL_NAME, KEY, PORT, SOCKET, ServerCommand};
 use super::progress::Progress;
 use super::upstream::{Address, Upstream};
 use crate::limits::HEALTH_INTERVAL;
@@ -56,8 +56,13 @@ impl ServerProcess {
         let program = program.ok_or_else(|| Fault::new("the command is empty"))?.args(words);
         let inherited = std::env::vars_os().filter(|_| command.inherits_variables);
         let program = inherited.fold(program, |program, (name, value)| program.env(name, value));
-        let program =
-            command.variables.iter().fold(program, |it, (name, value)| it.env(name, fill(value)));
+        // What the user's environment says about the names of models counts more than our default.
+        let is_stated = program.sets(ANY_MODEL_NAME);
+        let variables = command
+            .variables
+            .iter()
+            .filter(|(name, value)| !(is_stated && name == ANY_MODEL_NAME && value == "1"));
+        let program = variables.fold(program, |it, (name, value)| it.env(name, fill(value)));
         let child = ChildProcess::for_actor(&program, ctx).await.map_err(|error| {
             Fault::new(format!(
                 "cannot start {}: {error}",

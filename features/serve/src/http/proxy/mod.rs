@@ -20,6 +20,7 @@ use mobula_node::WeakNode;
 
 use crate::balance::health::HealthCheck;
 use crate::balance::options::RequestOptions;
+use crate::balance::status::ServiceStatus;
 use crate::balance::stream::ServiceStream;
 use crate::error::RequestError;
 use crate::http::relay::{Chunks, Framing};
@@ -128,6 +129,9 @@ async fn forward(
     let has_own_key = request.headers().contains_key("x-affinity-key");
     if server == Server::Model {
         refuse_foreign_link(request.extensions())?;
+        if request.uri().path().trim_end_matches('/').ends_with("load_lora_adapter") {
+            refuse_several_replicas(&route.balancer.status())?;
+        }
     }
     let (mut forwarded, body) = read(request, server).await?;
     if server == Server::Model {
@@ -191,6 +195,15 @@ fn refuse_dot_segments(path: &str) -> Result<(), HttpError> {
         return Err(HttpError::new(StatusCode::BAD_REQUEST, "the path must not contain `..`"));
     }
     Ok(())
+}
+
+/// A request that loads or unloads an adapter would change only one of them.
+fn refuse_several_replicas(status: &ServiceStatus) -> Result<(), HttpError> {
+    if status.stable.replicas <= 1 && status.canary.is_none() {
+        return Ok(());
+    }
+    let message = "this would reach only one of the replicas; name the adapters with `--lora-modules`, and update the service";
+    Err(HttpError::new(StatusCode::CONFLICT, message))
 }
 
 fn head_of(status: u16, headers: &Headers, server: Server) -> Response {
