@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Callable
 
+from .._runtime.poison import end_if_poisoned
 from .._text import readable
 
 if TYPE_CHECKING:
@@ -59,6 +60,7 @@ class Caller:
                     async with permits:
                         return await call()
                 except Exception as error:
+                    end_if_poisoned(error)
                     if attempt == retries:
                         return error
                 await asyncio.sleep(_pause(attempt))
@@ -74,6 +76,7 @@ class Caller:
             try:
                 return call()
             except Exception as error:
+                end_if_poisoned(error)
                 if attempt == retries:
                     return error
             time.sleep(_pause(attempt))

@@ -8,6 +8,7 @@ from typing import Any, Callable
 
 from .._process.actor import Actor
 from .._process.run import serve
+from .._runtime.poison import end_if_poisoned
 from .calls import Caller, describe
 from .calls import place as place
 from .tables import as_column as as_column
@@ -35,6 +36,7 @@ def stage(method: Callable[[Any, pa.Table], Any]) -> Callable[[Any, Batch], Batc
             table = pa.ipc.open_stream(pa.py_buffer(batch["Arrow"])).read_all()
             return {"Arrow": encode(as_table(method(self, table)))}
         except Exception as error:
+            end_if_poisoned(error)
             return {"Failed": describe(error)}
 
     return handle

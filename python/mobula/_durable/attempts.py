@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, Callable, NoReturn
 
 from .._runtime.errors import SerializationError
+from .._runtime.poison import end_if_poisoned
 from . import values
 from .errors import Fatal, causes, described
 from .limits import ANSWER_BYTES, RESULT_BYTES_MAX, STREAM_BYTES_MAX
@@ -205,6 +206,7 @@ async def _outcome(workflow: str, step: Step, body: Body, run: StepRun) -> dict[
         return {"Unknown": described(error)}
     except BaseException as error:
         log.warning("attempt %d of %r in %r has failed", run.attempt, step.name, workflow, exc_info=error)
+        end_if_poisoned(error)
         run._exception = record_of(error)
         if isinstance(error, Fatal) and not (step.options.once and error is run._refusal):
             return {"Fatal": described(error)}

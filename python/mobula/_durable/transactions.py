@@ -11,6 +11,7 @@ from typing import Any, Callable
 from .._runtime.annotations import signature_of
 from .._runtime.errors import SerializationError
 from .._runtime.hints import P, T
+from .._runtime.poison import end_if_poisoned
 from . import apps, values
 from .attempts import call_anywhere
 from .classes import declared_attributes, is_model
@@ -109,6 +110,7 @@ async def handle(kind: str, key: str, state: bytes | None, method: str, argument
         return {"Fatal": _raised(error)}
     except BaseException as error:
         log.warning("`%s` of the %s %r has failed", method, kind, key, exc_info=error)
+        end_if_poisoned(error)
         return {"Failed": _raised(error)}
 
 

@@ -14,6 +14,7 @@ from uuid import UUID
 from .._process.forms import plain
 from .._process.segments import INLINE_BYTES_MAX
 from .._process.values import Err
+from .._runtime.poison import end_if_poisoned
 from .._text import readable
 from .marks import HttpError
 from .methods import Endpoint
@@ -49,6 +50,7 @@ async def answer_later(value: Awaitable[Any], endpoint: Endpoint | None = None) 
 
 
 def failure(error: Exception) -> Answer:
+    end_if_poisoned(error)
     packed = Failures.pack and Failures.pack(error)
     if isinstance(error, Err):
         error = HttpError(400, str(error.value))
@@ -84,6 +86,7 @@ async def run_batch(endpoint: Endpoint, rows: tuple[dict[str, Any], ...]) -> lis
             )
         return [answer(value, endpoint) for value in values]
     except Exception as error:
+        end_if_poisoned(error)
         if len(rows) == 1:
             return [failure(error)]
     # Outside of the handler, the next exception is not chained to one that may quote other rows.

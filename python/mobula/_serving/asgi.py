@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from .._process.log import RecordPrinter
+from .._runtime.poison import end_if_poisoned
 from .files import WRONG_INTERFACE, ClassFile, load_version
 
 if TYPE_CHECKING:
@@ -130,7 +131,8 @@ def _behind_listener(app: Application, *, has_tls: bool) -> Application:
 
         try:
             await app(scope, receive, send_and_note)
-        except Exception:
+        except Exception as error:
+            end_if_poisoned(error)
             # uvicorn would close the connection, which may have another client's request by now.
             if not getattr(getattr(send, "__self__", None), "response_complete", False):
                 raise

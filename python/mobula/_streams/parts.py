@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Callable, ClassVar, Union
 from msgspec import Struct
 
 from .._durable.errors import Fatal
+from .._runtime.poison import end_if_poisoned
 from .actors import check_function
 from .cursor import Cursor
 from .errors import StreamStuck, explained, is_passing
@@ -100,6 +101,7 @@ class Function:
             try:
                 lines.append(marks.encode(function(event)))
             except Exception as error:
+                end_if_poisoned(error)
                 reason = f"the function of `{self.purpose}` has failed: {explained(error)}"
                 if self.purpose in ("decode", "encode"):
                     if isinstance(error, Fatal):
@@ -124,6 +126,7 @@ class Receiver:
         except Fatal as error:
             raise StreamStuck(explained(error)) from None
         except Exception as error:
+            end_if_poisoned(error)
             return [failure(explained(error))]
         return [encode_plain(Revision.is_noticed)]
 

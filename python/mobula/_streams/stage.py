@@ -13,6 +13,7 @@ from heapq import heappop, heappush
 from math import inf
 from typing import Any
 
+from .._runtime.poison import end_if_poisoned
 from .actors import Context
 from .endings import timers_end
 from .entries import HIDDEN, NEVER, Entries, Entry
@@ -130,6 +131,7 @@ class Round:
             try:
                 handle(entry.state, event, ctx)
             except Exception as error:
+                end_if_poisoned(error)
                 self._give_up(entry, f"{stage.name(key)} has refused it: {explained(error)}")
             else:
                 entry.calls.append((time, line))
@@ -302,6 +304,7 @@ class Round:
             else:
                 actor.handle(event[1], self.ctx)
         except Exception as error:
+            end_if_poisoned(error)
             return f"{self.stage.name(self.ctx.key)} has refused it: {explained(error)}"
         return None
 

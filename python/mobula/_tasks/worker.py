@@ -20,6 +20,7 @@ from .._runtime.errors import ActorExit
 from .._runtime.frames import FIRST_NODE_ID, VERSION, CancelMode, Notice, Request, frame
 from .._runtime.handle import running_call
 from .._runtime.output import name_output
+from .._runtime.poison import end_if_poisoned, is_poisoned
 from .._runtime.reservations import gpus
 from .._runtime.session import Session, Value
 from .answers import Answers
@@ -245,8 +246,11 @@ class Worker(Session):
             self._stop_taking_calls()
             self.answers.end_lines()
             return self.writer.send_now(frame(Request.EXIT, 0))
-        if self.has_gpus:
-            # After some errors, CUDA fails for the rest of the process.
+        resident = self.calls.resident
+        if self.calls.keys is not None or (resident is not None and resident.instance is not None):
+            end_if_poisoned(error)
+        elif self.has_gpus or is_poisoned(error):
+            # A task has no state to lose, so its caller gets the error, and the next task a new process.
             self.retire()
         self.answers.fail(number, error, began, is_cancelled=self.cancelled == number)
 

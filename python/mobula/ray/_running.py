@@ -17,6 +17,7 @@ from .. import api
 from .._runtime.driver import current
 from .._runtime.errors import ActorExit
 from .._runtime.output import set_title_prefix, show_in_ps, task_name
+from .._runtime.poison import end_if_poisoned
 from .._tasks.calls import RELOAD
 from ._outlet import Outlet
 from ._program import Context, Here, enter
@@ -236,7 +237,11 @@ class _Attempts:
         return self._finish(result)
 
     def _is_retried(self, error: Exception) -> bool:
-        return self.retries > 0 and isinstance(error, self.call.retry_on) and not Here.is_exiting
+        is_retried = self.retries > 0 and isinstance(error, self.call.retry_on) and not Here.is_exiting
+        if is_retried:
+            # Only another process could succeed then.
+            end_if_poisoned(error)
+        return is_retried
 
     def _prepare_retry(self) -> None:
         """The failed attempt may have changed its arguments."""
