@@ -299,6 +299,12 @@ impl Net {
         self.hub.slow_heartbeats.store(slow, Ordering::Relaxed);
     }
 
+    /// Whether the certificate or the grant of this node gives it a right on its peers.
+    #[must_use]
+    pub fn has_own_right(&self, right: Verb) -> bool {
+        self.hub.membership.has_own_right(right)
+    }
+
     /// Closes the link with a peer that violated the protocol of a higher layer, and counts the
     /// violation. Further reports about the same link do not count again. A peer with three
     /// violations within ten minutes is quarantined.

@@ -136,6 +136,19 @@ class SharedCluster(TestCase):
 
         eventually(is_refused)
 
+    def test_killing_a_key_without_the_right_to_end_is_refused(self):
+        source = """
+            import mobula
+            @mobula.actor
+            class Cart:
+                pass
+            mobula.kill(Cart.keyed("anna"), restart=True)
+        """
+        rights = ["--may=start,message,watch,locate,find,members,objects", "--kinds=code"]
+        invitation = self.cluster.run("mobula", "invite", *rights)[0]
+        _, errors = self.cluster.python(source, cwd=self.folder, MOBULA_INVITATION=invitation, status=1)
+        self.assertIn("lacks the right `end`", errors)
+
     def test_the_workers_of_an_invited_node_do_not_inherit_its_invitation(self):
         source = """
             import os, mobula

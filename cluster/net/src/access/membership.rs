@@ -164,6 +164,17 @@ impl Membership {
         credentials.grant.as_ref().map(|grant| (grant.serial(), grant.encode()))
     }
 
+    /// Whether this node's own certificate or grant has a right.
+    pub(crate) fn has_own_right(&self, right: super::rights::Verb) -> bool {
+        let Rule::Certified(certified) = &self.0 else { return true };
+        let credentials = certified.credentials();
+        let granted = credentials.grant.as_ref().and_then(Grant::rights);
+        granted
+            .into_iter()
+            .chain([credentials.own.rights()])
+            .any(|rights| rights.may(right).is_ok())
+    }
+
     /// The revocation list in use.
     pub(crate) fn known_revocations(&self) -> Option<Revocations> {
         let Rule::Certified(certified) = &self.0 else { return None };

@@ -113,6 +113,14 @@ pub fn is_of_previous_release(node: &Node, member: NodeId) -> bool {
     link.is_some_and(|link| link.is_of_previous_release())
 }
 
+/// Returns whether the certificate or the grant of this node gives it a right on other nodes.
+#[must_use]
+pub fn has_own_right(node: &Node, right: Verb) -> bool {
+    node.cluster()
+        .and_then(|cluster| cluster.peers.net(|net| net.has_own_right(right)))
+        .unwrap_or(true)
+}
+
 /// Returns whether a member is known to lack a right. Without a connection, that is not known.
 #[must_use]
 pub fn lacks_right(node: &Node, member: NodeId, right: Verb) -> bool {

@@ -23,8 +23,9 @@ use mobula_actors::{
 use mobula_keyed::answers::{self, RequestId};
 use mobula_keyed::limits::STATE_BYTES_MAX;
 use mobula_keyed::{KeyedContext, KeyedNode};
-use mobula_net::Rights;
+use mobula_net::{Rights, Verb};
 use mobula_node::Node;
+use mobula_node::extension::has_own_right;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -115,6 +116,9 @@ pub(crate) async fn answer(node: &Node, request: &[u8]) -> Result<String, Fault>
             }
             let keys = Vec::from_iter(all.iter().filter_map(|key| key.strip_prefix(&prefix)));
             Ok(serde_json::to_string(&keys)?)
+        }
+        KeyRequest::Kill(key) if !has_own_right(node, Verb::End) => {
+            Err(Fault::new(format!("cannot kill {key}: this member lacks the right `end`")))
         }
         KeyRequest::Kill(key) => {
             node.keyed::<InMemory>(&key).kill();
