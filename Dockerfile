@@ -22,6 +22,8 @@ FROM ${BASE_IMAGE}
 # The program is linked with Debian's OpenSSL.
 RUN apt-get update && apt-get install -y --no-install-recommends libssl3 && rm -r /var/lib/apt/lists
 RUN --mount=from=wheel,source=/wheels,target=/wheels pip install --no-cache-dir /wheels/*.whl pyarrow
+# GKE mounts the GPU driver here.
+ENV LD_LIBRARY_PATH=${LD_LIBRARY_PATH:+$LD_LIBRARY_PATH:}/usr/local/nvidia/lib64 PATH=$PATH:/usr/local/nvidia/bin
 # The manifest runs its pods as this user, whose home holds the environments.
 RUN useradd --create-home --home-dir /app --uid 65532 mobula
 USER 65532

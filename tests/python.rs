@@ -40,7 +40,7 @@ mod quick {
     modules! {
         test_actor test_actor_states test_actors test_backend test_capacity test_cluster
         test_executor test_lending test_lifetimes test_pack test_programs
-        test_segments test_supervised test_tasks test_topics test_wire
+        test_gpus test_segments test_supervised test_tasks test_topics test_wire
     }
 
     #[cfg(all(feature = "mdns", feature = "relay"))]
@@ -78,7 +78,7 @@ mod features {
         test_streams_records test_streams_states test_streams_values test_surviving
         test_tensors test_training test_training_moves test_training_torch
         test_agents_stored test_stored test_tutorials test_types test_values test_windows
-        test_workers
+        test_exact_sql test_poison test_workers
         test_workflow_changes test_workflow_crashes test_workflow_differences test_workflow_inbox
         test_workflow_programs test_workflow_replays test_workflow_values test_workflows
     }

@@ -1,5 +1,7 @@
 //! The `mobula` command, and nodes that live by what it wrote.
 
+#[cfg(all(feature = "cuda", feature = "operate", target_os = "linux"))]
+mod gpus;
 mod released;
 
 use std::path::{Path, PathBuf};

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use crate::card::CARDS;
 
-/// Names another host than the usual one, which has two GPUs: `mixed`.
+/// Names another host than the usual one, which has two GPUs: `mixed`, or `broken` for a driver that does not start.
 const HOST: &str = "EMULATED_HOST";
 
 /// What the driver can run: CUDA 12.0, which reads PTX up to 8.0.
@@ -45,6 +45,10 @@ static MIXED: [Gpu; 3] = [
     Gpu { slot: 2, capability: CAPABILITIES[0], kind: Kind::Divided([0, 1]) },
     Gpu { slot: 1, capability: 61, kind: Kind::Old },
 ];
+
+pub fn is_broken() -> bool {
+    var(HOST).is_ok_and(|host| host == "broken")
+}
 
 /// In the order of NVML.
 pub fn gpus() -> &'static [Gpu] {

@@ -11,6 +11,7 @@ const INVALID_ARGUMENT: Status = 2;
 const NOT_SUPPORTED: Status = 3;
 const NO_PERMISSION: Status = 4;
 const NOT_FOUND: Status = 6;
+const VERSION_MISMATCH: Status = 18;
 const INSTANCES: usize = 100;
 
 #[repr(C)]
@@ -57,7 +58,7 @@ fn answer(act: impl FnOnce() -> Result<(), Status>) -> Status {
 
 #[unsafe(no_mangle)]
 pub extern "C" fn nvmlInit_v2() -> Status {
-    0
+    if host::is_broken() { VERSION_MISMATCH } else { 0 }
 }
 
 #[unsafe(no_mangle)]

@@ -26,9 +26,10 @@ use mobula_net::Verb;
 
 pub use self::internals::{
     ENDED_FOR_MEMORY, REFUSED_FOR_MEMORY, add_label, args_for_all, carrier, code_right, could_hold,
-    describe_exit, engine, exempt_from_size_limit, fenced, gone, has_died, has_sure_majority,
-    hold_room, hosted, is_of_previous_release, joined, lacks_right, lend_cores, node_of, prepare,
-    reaches_majority, ready_when, reclaim_cores, set_authority, started, trees_of,
+    describe_exit, engine, exempt_from_size_limit, fenced, gone, has_died, has_own_right,
+    has_sure_majority, hold_room, hosted, is_of_previous_release, joined, lacks_right, lend_cores,
+    node_of, prepare, reaches_majority, ready_when, reclaim_cores, set_authority, started,
+    trees_of,
 };
 pub(crate) use self::running::Extensions;
 #[doc(hidden)]
@@ -40,6 +41,8 @@ pub use crate::hosting::exclusive::{OwnershipAuthority, Permit};
 pub use crate::observe::table::{StatusTable, StatusValue};
 pub use crate::observe::timeline::TimelineBar;
 pub use crate::placing::claims::HeldRoom;
+#[doc(hidden)]
+pub use crate::placing::failed_drivers::driver_failure_label;
 pub use crate::routing::oversized::Exemption;
 pub use crate::trees::stored_root::StoredRoot;
 use crate::{Inner, Node};

@@ -21,6 +21,7 @@ use crate::Node;
 use crate::hosting::Hosting;
 use crate::hosting::protocol::Unreserved;
 use crate::placing::claims::{Waiter, Wanted};
+use crate::placing::failed_drivers::explained;
 use crate::placing::pending_start::PendingStart;
 use crate::placing::queue::Queue;
 use crate::placing::request::{reference, request};
@@ -233,12 +234,13 @@ impl Placer {
                     Next::Wait(until, "capacity for all members at the same time".into())
                 }
                 // A reservation waits for nodes that are yet to join.
-                GangStep::Fail(why) if why.kind == BUNDLE_KIND && !gang.is_late(now) => {
-                    Next::Wait(now.after(GANG_BACKOFF_MAX / 4), why.missing.to_string())
-                }
+                GangStep::Fail(why) if why.kind == BUNDLE_KIND && !gang.is_late(now) => Next::Wait(
+                    now.after(GANG_BACKOFF_MAX / 4),
+                    explained(&why.missing, &why.demand, view),
+                ),
                 GangStep::Fail(why) => {
                     self.pending.table().failed(now, &why);
-                    return Err(SpawnError::NoCapacity(why.to_string()));
+                    return Err(SpawnError::NoCapacity(explained(&why, &why.demand, view)));
                 }
             })
         })

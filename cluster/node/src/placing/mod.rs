@@ -21,6 +21,7 @@
 
 pub(crate) mod actor_group;
 pub(crate) mod claims;
+pub(crate) mod failed_drivers;
 pub(crate) mod gang;
 pub(crate) mod growth;
 pub(crate) mod mailbox;

@@ -10,6 +10,7 @@ use mobula_actors::{CallError, DEADLINE_MAX, SpawnError, Why};
 use crate::access::code::{is_code_kind, receiver_denied};
 use crate::hosting::protocol::{HostingMsg, Unreserved};
 use crate::placing::claims::Wanted;
+use crate::placing::failed_drivers::explained;
 use crate::placing::growth::{self, GROWTH_TIMEOUT};
 use crate::placing::pending_start::PendingStart;
 use crate::placing::queue::Queue;
@@ -182,11 +183,11 @@ impl Placer {
                     } else if !is_lenient {
                         self.pending.table().failed(now, &why);
                     } else if why.missing.needs_a_node() && now < attempt.deadline() {
-                        return Ok(Next::Wait(until, why.missing.to_string()));
+                        return Ok(Next::Wait(until, explained(&why.missing, &why.demand, view)));
                     }
                     Err(SpawnError::NoCapacity(match barred.first() {
                         Some(node) => format!("{why}; {}", receiver_denied(*node)),
-                        None => why.to_string(),
+                        None => explained(&why, &why.demand, view),
                     }))
                 }
             }

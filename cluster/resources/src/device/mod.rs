@@ -99,7 +99,7 @@ pub use cpu::Cpu;
 #[cfg(feature = "cuda")]
 pub use cuda::{Ceiling, Cuda, Gpu, gpus};
 #[cfg(all(feature = "cuda", feature = "process"))]
-pub(crate) use cuda::{gpus_of_any_age, pci_numbers, uuid_of};
+pub(crate) use cuda::{examine_driver, gpus_of_any_age, pci_numbers, uuid_of};
 pub use error::{DeviceError, LoanError};
 pub use fault::{FaultDevice, Faults, Injected};
 pub use kernel::{Kernel, KernelSpec, Matrix, OnCpu, RELU};

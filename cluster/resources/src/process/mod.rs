@@ -103,6 +103,7 @@
 mod activity;
 mod actor;
 mod child;
+mod detection;
 mod frames;
 mod group;
 mod kind;
@@ -129,6 +130,10 @@ mod worker;
 
 pub use actor::{Process, ProcessArgs};
 pub use child::serve;
+/// Internals: no promise of stability.
+#[doc(hidden)]
+pub use detection::{GpuSurvey, offered_gpus, survey_gpus, warn_of_missing_gpus};
+pub use detection::{detect_gpus, detect_gpus_of_any_age};
 pub use kind::InProcess;
 /// Internals: no promise of stability.
 #[doc(hidden)]
@@ -140,7 +145,6 @@ pub use kind::{host, host_with, hosted, process_kind};
 pub use mobula_actors::spawner::Hosted;
 pub use program::{Prepared, Program};
 pub use running::{ChildProcess, ProcessGroup};
-pub use visible::{detect_gpus, detect_gpus_of_any_age};
 
 use kind::PROCESS_SUFFIX;
 

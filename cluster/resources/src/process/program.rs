@@ -219,6 +219,13 @@ impl Program {
         Process::spec(ProcessArgs::of(self, args))
     }
 
+    /// Whether it has a value for this variable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sets(&self, variable: &str) -> bool {
+        self.variables.iter().any(|(name, _)| name == variable)
+    }
+
     pub(super) fn owner(&self) -> Option<String> {
         self.purpose.as_ref().map(|purpose| purpose.owner.clone())
     }
@@ -232,7 +239,7 @@ impl Program {
 
     /// Whether it says itself which GPUs its processes see.
     pub(super) fn chooses_gpus(&self) -> bool {
-        self.variables.iter().any(|(name, _)| name == VISIBLE)
+        self.sets(VISIBLE)
     }
 
     pub(super) fn command(&self) -> Command {

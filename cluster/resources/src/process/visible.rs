@@ -20,28 +20,6 @@ pub(super) enum Naming {
     Numbers,
 }
 
-/// Returns the memory of each GPU that this program can use, in the order of their PCI addresses. There
-/// are none without the feature `cuda`, and without a driver.
-#[must_use]
-pub fn detect_gpus() -> Vec<u64> {
-    #[cfg(feature = "cuda")]
-    let found = crate::device::gpus().unwrap_or_default().into_iter().map(|gpu| gpu.vram_bytes);
-    #[cfg(not(feature = "cuda"))]
-    let found = std::iter::empty();
-    found.collect()
-}
-
-/// Like [`detect_gpus`], followed by the GPUs that are too old for Mobula's own kernels.
-#[doc(hidden)]
-#[must_use]
-pub fn detect_gpus_of_any_age() -> Vec<u64> {
-    #[cfg(feature = "cuda")]
-    let found = crate::device::gpus_of_any_age().into_iter().flatten().map(|gpu| gpu.vram_bytes);
-    #[cfg(not(feature = "cuda"))]
-    let found = std::iter::empty();
-    found.collect()
-}
-
 /// The variables for a process that has these devices. Blocks while the driver is asked.
 pub(super) fn variables(devices: &[DeviceShare], naming: Naming) -> Variables {
     let gpus = devices.iter().filter(|device| device.kind == DeviceKind::Cuda);
@@ -52,6 +30,15 @@ pub(super) fn variables(devices: &[DeviceShare], naming: Naming) -> Variables {
     let mut variables = by_driver(&ordinals, naming)
         .unwrap_or_else(|| by_number(&ordinals, std::env::var(VISIBLE).ok().as_deref()));
     let names = variables.first().map(|(_, names)| names.clone());
+    let count = names.as_deref().map_or(0, count_of);
+    if count < ordinals.len() {
+        tracing::warn!(
+            target: "mobula::device",
+            granted = ordinals.len(),
+            visible = count,
+            "a process sees fewer GPUs than it was granted: its node states more than CUDA_VISIBLE_DEVICES names"
+        );
+    }
     let numbers = names.filter(|names| names.split(',').all(|name| name.parse::<u32>().is_ok()));
     variables.push((GRANTED, numbers.unwrap_or_else(|| listed(&ordinals))));
     variables
@@ -81,6 +68,11 @@ fn by_number(ordinals: &[u32], visible: Option<&str>) -> Variables {
     // An empty list shows none.
     let name = |ordinal: &u32| names.split(',').nth(*ordinal as usize).map(str::trim);
     vec![(VISIBLE, listed(&ordinals.iter().filter_map(name).collect::<Vec<_>>()))]
+}
+
+/// Returns how many GPUs a value of [`VISIBLE`] names.
+pub(super) fn count_of(names: &str) -> usize {
+    names.split(',').take_while(|name| !["", "-1"].contains(&name.trim())).count()
 }
 
 fn listed(names: &[impl ToString]) -> String {

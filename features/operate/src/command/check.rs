@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use mobula_command::ConnectArgs;
+use mobula_command::{ConnectArgs, python_beside_program};
 use mobula_net::{Rights, Verb};
 use mobula_node::check::{Finding, Rehearsal};
 use mobula_node::{NodeConfig, Observer};
@@ -17,6 +17,7 @@ use tokio::process::Command;
 
 use super::cluster_file::ClusterFile;
 use super::connect::CONNECT_TIMEOUT;
+use super::gpu_check::check_gpus;
 use super::render;
 use crate::error::{Context, OperateError, Result};
 
@@ -34,6 +35,10 @@ pub struct CheckArgs {
     /// Print the result as one JSON object.
     #[arg(long)]
     json: bool,
+    /// Check the GPUs of this machine instead of a deploy, and print a report. With PyTorch in `--python`, this
+    /// also starts workers on them, and each of those checks may take `--timeout`.
+    #[arg(long, conflicts_with_all = ["json", "file", "command", "app", "texts", "journal", "journal_key", "state", "address", "key"])]
+    gpus: bool,
     #[command(flatten)]
     accepted: Accepted,
     #[command(flatten)]
@@ -46,7 +51,7 @@ pub struct CheckArgs {
     file: Option<std::path::PathBuf>,
     /// The new program and its arguments. It runs up to where it would start an actor.
     #[arg(
-        required_unless_present_any = ["app", "file"],
+        required_unless_present_any = ["app", "file", "gpus"],
         conflicts_with = "workflows",
         trailing_var_arg = true,
         value_name = "PROGRAM"
@@ -106,6 +111,10 @@ impl Accepted {
 }
 
 pub(super) async fn check(args: CheckArgs) -> Result<ExitCode> {
+    if args.gpus {
+        let python = args.app.python.map_or_else(python_beside_program, Into::into);
+        return check_gpus(&python, args.timeout);
+    }
     let findings = match args.findings().await {
         Ok(findings) => findings,
         Err(error) => {

@@ -4,6 +4,7 @@ mod check;
 mod cluster_file;
 mod connect;
 mod declared;
+mod gpu_check;
 mod job_client;
 mod manifest;
 mod node;

@@ -18,7 +18,7 @@ use crate::{Autoscaler, OperateBuilder, Recorder, env, scaling};
 /// What the node of a script prints into its terminal: warnings, and the output of its own processes.
 const DRIVER_LOG: &str = "warn,mobula::process=info";
 /// The same for a private node, to which warnings about a cluster do not apply.
-const PRIVATE_LOG: &str = "mobula::serve=warn,mobula::process=info";
+const PRIVATE_LOG: &str = "mobula::device=warn,mobula::serve=warn,mobula::process=info";
 
 /// The flags of `mobula node` for services, jobs and autoscaling.
 #[derive(Debug, Args)]

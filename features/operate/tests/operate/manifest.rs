@@ -121,6 +121,8 @@ fn a_group_gets_only_the_services_that_the_first_cannot_hold() {
     );
     assert_has(gpu, &["--llm=", "--drain-timeout=900", "GracePeriodSeconds: 1510\n", "group=gpu"]);
     assert_has(gpu, &[r#"nodeSelector: {"pool":"gpu"}"#, r#""effect":"NoSchedule""#]);
+    assert_has(first, &[r#"{"name":"NVIDIA_VISIBLE_DEVICES","value":"void"}"#]);
+    assert!(!gpu.contains("NVIDIA_VISIBLE_DEVICES"), "{gpu}");
     assert!(!gpu.contains("--serve") && !gpu.contains("--app"), "{gpu}");
     assert_has(&yaml, &[r#"{"mobula-nodes":"0..4"}"#, r#""port":9000"#]);
 }

@@ -8,8 +8,9 @@ use mobula_actors::Fault;
 use mobula_actors::demand::amounts;
 use mobula_decisions::gossip::DEVICES_MAX;
 use mobula_decisions::placement::{Capacity, Device, host};
+use mobula_node::extension::driver_failure_label;
 use mobula_node::{NodeBuilder, NodeConfig};
-use mobula_resources::process::detect_gpus_of_any_age;
+use mobula_resources::process::{offered_gpus, warn_of_missing_gpus};
 use mobula_resources::store::StoreConfig;
 
 /// Python tasks share a GPU by its compute, so its memory only has to be enough for all of them.
@@ -62,42 +63,53 @@ impl CapacityArgs {
         for (name, amount) in &self.resource {
             amounts::set(&mut counters, name, amounts::to_parts(*amount));
         }
+        let gpus = self.gpus(nodes);
+        let failure = gpus.as_ref().err().map(|cause| driver_failure_label(cause));
+        let builder = failure.into_iter().fold(builder, NodeBuilder::label);
         Ok(builder.store(store).capacity(Capacity {
             cpu_milli: self
                 .cpus
                 .map_or_else(|| cpu_milli.max(1_000), |cpus| u32::from(cpus) * 1_000),
             memory_bytes: share.memory_bytes.saturating_sub(store_bytes),
-            devices: self.devices(nodes)?,
+            devices: devices(&gpus.unwrap_or_default(), nodes)?,
             counters,
             ..share
         }))
     }
 
-    fn devices(&self, nodes: u32) -> Result<Vec<Device>, Fault> {
-        let vram = match self.gpus {
-            Some(each) => vec![NOMINAL_VRAM_BYTES; usize::from(each) * nodes as usize],
-            None if !self.runs_python() => Vec::new(),
-            None => detect_gpus_of_any_age(),
-        };
-        if vram.is_empty() {
-            return Ok(Vec::new());
+    /// Returns the memory of each GPU of this host, or the error of its driver, and logs that.
+    pub(super) fn gpus(&self, nodes: u32) -> Result<Vec<u64>, String> {
+        match self.gpus.map(|each| usize::from(each) * nodes as usize) {
+            Some(stated @ 1..) => {
+                warn_of_missing_gpus(stated);
+                Ok(vec![NOMINAL_VRAM_BYTES; stated])
+            }
+            None if self.runs_python() => offered_gpus(),
+            _ => Ok(Vec::new()),
         }
-        let stated = NodeConfig::count("MOBULA_NUMBER_ON_HOST")?;
-        let Some(number) = stated.or_else(|| (nodes == 1).then_some(1)) else {
-            return Err(Fault::new(format!(
-                "all {nodes} nodes of this host would use the same GPUs: set \
-                 MOBULA_NUMBER_ON_HOST to a number from 1 to {nodes} for each, or pass --gpus 0"
-            )));
-        };
-        let devices = share_of(&vram, number as usize, nodes as usize);
-        if devices.len() > DEVICES_MAX {
-            return Err(Fault::new(format!(
-                "a node can use the first {DEVICES_MAX} GPUs of its host: pass a smaller --gpus, \
-                 or choose some with CUDA_VISIBLE_DEVICES"
-            )));
-        }
-        Ok(devices)
     }
+}
+
+/// Returns the devices of one of the `nodes` of a host that has GPUs with this memory.
+fn devices(vram: &[u64], nodes: u32) -> Result<Vec<Device>, Fault> {
+    if vram.is_empty() {
+        return Ok(Vec::new());
+    }
+    let stated = NodeConfig::count("MOBULA_NUMBER_ON_HOST")?;
+    let Some(number) = stated.or_else(|| (nodes == 1).then_some(1)) else {
+        return Err(Fault::new(format!(
+            "all {nodes} nodes of this host would use the same GPUs: set \
+                 MOBULA_NUMBER_ON_HOST to a number from 1 to {nodes} for each, or pass --gpus 0"
+        )));
+    };
+    let devices = share_of(vram, number as usize, nodes as usize);
+    if devices.len() > DEVICES_MAX {
+        return Err(Fault::new(format!(
+            "a node can use the first {DEVICES_MAX} GPUs of its host: pass a smaller --gpus, \
+                 or choose some with CUDA_VISIBLE_DEVICES"
+        )));
+    }
+    Ok(devices)
 }
 
 /// The devices of the node with this `number`, counted from 1, among the `nodes` of a host. The GPUs of

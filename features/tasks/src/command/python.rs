@@ -99,8 +99,10 @@ impl PythonArgs {
         start: impl AsyncFnOnce(PythonNode) -> Result<Node, Fault>,
     ) -> Result<String, Box<dyn Error>> {
         self.serve(Box::pin(async {
-            let (node, seeds) = self.describe()?;
+            let (node, seeds, nodes) = self.describe()?;
             let node = start(node).await?;
+            // The log has only begun with the node, so the GPUs are detected once more for it.
+            let _ = self.capacity.gpus(nodes);
             await_cluster(&node, &seeds).await?;
             Ok(node)
         }))
@@ -130,8 +132,8 @@ impl PythonArgs {
         Ok(String::new())
     }
 
-    /// Returns the node, and the addresses of a cluster without which it is of no use.
-    fn describe(&self) -> Result<(PythonNode, Vec<String>), Fault> {
+    /// Returns the node, the addresses of a cluster without which it is of no use, and the number of nodes on its host.
+    fn describe(&self) -> Result<(PythonNode, Vec<String>, u32), Fault> {
         let mut config = self.member.config().map_err(Fault::new)?;
         // With the variables of a launcher, a driver would take the place of a running node.
         if !self.driver {
@@ -172,7 +174,7 @@ impl PythonArgs {
             has_log: false,
             config,
         };
-        Ok((node, seeds))
+        Ok((node, seeds, nodes))
     }
 
     async fn serve_cluster(&self, node: &Node) -> Result<(), Fault> {

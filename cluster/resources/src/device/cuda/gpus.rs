@@ -52,10 +52,34 @@ pub fn gpus() -> Result<Vec<Gpu>, DeviceError> {
     Ok(listed()?.into_iter().filter_map(usable).collect())
 }
 
-/// Like [`gpus`], followed by those that are too old for our kernels. Python brings its own.
+/// Like [`gpus`], followed by those that are too old for our kernels. Python brings its own. There are none
+/// on a host without a driver, whereas one that fails is an error.
 #[cfg(feature = "process")]
-pub(crate) fn gpus_of_any_age() -> Result<Vec<Gpu>, DeviceError> {
-    Ok(listed()?.into_iter().map(|found| found.gpu).collect())
+pub(crate) fn gpus_of_any_age() -> Result<Vec<Gpu>, String> {
+    match listed() {
+        Ok(found) => Ok(found.into_iter().map(|found| found.gpu).collect()),
+        Err(_) if matches!(Nvml::init(), Err(NvmlError::LibloadingError(_))) => Ok(Vec::new()),
+        Err(DeviceError::Missing(cause)) => Err(cause),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Returns the versions of the driver, and what fails although it has started.
+#[cfg(feature = "process")]
+pub(crate) fn examine_driver() -> Result<(String, Vec<String>), String> {
+    let nvml = Nvml::init().map_err(|error| match error {
+        NvmlError::LibloadingError(_) => format!(
+            "the NVIDIA driver is not installed, or its folder is not in LD_LIBRARY_PATH ({error})"
+        ),
+        _ => format!("the NVIDIA driver has failed: {error}"),
+    })?;
+    let version = nvml.sys_driver_version().unwrap_or_else(|_| "of an unknown version".into());
+    let cuda = nvml.sys_cuda_driver_version().map_err(|error| error.to_string())?;
+    let mut failures =
+        Vec::from_iter(devices().err().map(|error| format!("CUDA does not start: {error}")));
+    all(|gpu, why| failures.push(format!("the driver's GPU {gpu} is not offered: {why}")))
+        .map_err(|error| error.to_string())?;
+    Ok((format!("{version}, for CUDA {}.{}", cuda / 1_000, cuda % 1_000 / 10), failures))
 }
 
 #[derive(Clone)]
@@ -71,7 +95,7 @@ static FIRST: OnceLock<Vec<Found>> = OnceLock::new();
 
 /// The visible GPUs. The old ones come last, so that the others have the same numbers with and without them.
 fn listed() -> Result<Vec<Found>, DeviceError> {
-    let mut found = all().map_err(|error| DeviceError::Missing(error.to_string()))?;
+    let mut found = all(skip).map_err(|error| DeviceError::Missing(error.to_string()))?;
     let all = found.iter().map(|found| found.gpu.clone()).collect();
     let seen = visible(all, std::env::var("CUDA_VISIBLE_DEVICES").ok().as_deref(), seen_by_driver)?;
     found.retain(|found| seen.contains(&found.gpu));
@@ -101,14 +125,15 @@ fn first_listed(ordinal: u32) -> Result<Option<&'static Found>, DeviceError> {
 pub(crate) fn pci_numbers(uuids: &[String]) -> Option<Vec<usize>> {
     static PLAIN: OnceLock<Option<Vec<Found>>> = OnceLock::new();
     let plain = PLAIN.get_or_init(|| {
-        let (all, count) = (all().ok()?, Nvml::init().ok()?.device_count().ok()?);
+        let (all, count) = (all(skip).ok()?, Nvml::init().ok()?.device_count().ok()?);
         let are_whole = all.iter().all(|found| found.gpu.uuid.starts_with("GPU-"));
         (are_whole && all.len() == count as usize).then_some(all)
     });
     uuids.iter().map(|uuid| plain.as_ref()?.iter().position(|it| it.gpu.uuid == *uuid)).collect()
 }
 
-fn all() -> Result<Vec<Found>, NvmlError> {
+/// `skip` gets the number and the error of each GPU that does not respond.
+fn all(mut skip: impl FnMut(&str, &str)) -> Result<Vec<Found>, NvmlError> {
     let nvml = Nvml::init()?;
     let cuda = nvml.sys_cuda_driver_version()?;
     let mut found = Vec::new();

@@ -38,7 +38,7 @@ use handles::Handles;
 pub use ceiling::Ceiling;
 pub use gpus::{Gpu, gpus};
 #[cfg(feature = "process")]
-pub(crate) use gpus::{gpus_of_any_age, pci_numbers, uuid_of};
+pub(crate) use gpus::{examine_driver, gpus_of_any_age, pci_numbers, uuid_of};
 
 /// The kernel `select_best`: `compile.py` makes it of `select.cu`.
 const KERNEL: &str = include_str!("select.ptx");

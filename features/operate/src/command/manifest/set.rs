@@ -21,6 +21,8 @@ const REQUESTS_S: u64 = 60;
 /// The time for a start without services.
 const START_S: u64 = 300;
 const START_PROBE_INTERVAL_S: u64 = 2;
+/// Tells NVIDIA's container runtime which GPUs a container gets.
+const VISIBLE_GPUS: &str = "NVIDIA_VISIBLE_DEVICES";
 
 pub(super) struct Set {
     pub(super) name: String,
@@ -129,6 +131,12 @@ impl Set {
             // Programs of earlier releases read the bounds from these.
             variables
                 .extend([number("MOBULA_NODES_MIN", "min"), number("MOBULA_NODES_MAX", "max")]);
+        }
+        // With an image that is based on one of NVIDIA's, a pod without GPUs would see all of its machine.
+        let chooses_gpus = common.variables.iter().any(|entry| entry["name"] == VISIBLE_GPUS)
+            || parsed::<u8>("--gpus", &self.args).is_some_and(|gpus| gpus > 0);
+        if self.pods.gpus() == 0 && !chooses_gpus {
+            variables.push(variable(VISIBLE_GPUS, "void"));
         }
         let labels = self.pods.node_labels();
         variables
