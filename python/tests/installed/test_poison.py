@@ -4,7 +4,7 @@ import os
 import sys
 import types
 from dataclasses import dataclass
-from functools import partial
+from urllib.parse import urlencode
 
 import mobula
 import pyarrow as pa
@@ -27,11 +27,7 @@ class Model:
 
 
 app = FastAPI()
-
-
-@app.post("/ask")
-def answer(body: dict):
-    return Model().ask(**body)
+app.post("/ask")(Model().ask)
 
 
 def compute(is_poison):
@@ -120,11 +116,14 @@ class Poison(TestCase):
                 self.subTest(served),
                 mobula.serving.start(served, name="model", gpus=1, listen=0) as service,
             ):
-                self.assert_replaced(partial(ask, service.url, "/ask"))
+                self.assert_replaced(service.url)
 
-    def assert_replaced(self, request):
-        first = request({}).json
-        self.assertEqual(request({"error": "CUDA out of memory"}).status, 500)
-        self.assertEqual(request({}).json, first)
-        self.assertGreaterEqual(request({"error": STICKY}).status, 500)
-        eventually(lambda: (it := request({})).status == 200 and it.json != first)
+    def assert_replaced(self, url):
+        def request(**query):
+            return ask(url, f"/ask?{urlencode(query)}", {})
+
+        first = request().json
+        self.assertEqual(request(error="CUDA out of memory").status, 500)
+        self.assertEqual(request().json, first)
+        self.assertGreaterEqual(request(error=STICKY).status, 500)
+        eventually(lambda: (it := request()).status == 200 and it.json != first)
