@@ -216,7 +216,7 @@ impl fmt::Display for Exit {
             Self::InitFailed(fault) => write!(f, "start failed: {fault}"),
             Self::MaxIntensity => f.write_str("restarted too often"),
             Self::NodeDead(node) => write!(f, "node {node} left or died"),
-            Self::Fenced(epoch) => write!(f, "fenced by {epoch}, a newer run on another node"),
+            Self::Fenced(_) => f.write_str("a newer run on another node has replaced it"),
             Self::NoCapacity(why) => write!(f, "no capacity: {why}"),
             Self::NoProc => f.write_str("no such actor"),
             Self::Ignored => f.write_str("not needed"),

@@ -134,7 +134,7 @@ fn living<'a>(runs: &'a Runs, child: &'a str) -> impl Iterator<Item = (usize, &'
 
 fn unfenced(runs: &Runs) -> Vec<String> {
     let ended = runs.iter().flatten().filter_map(|run| Some((run, run.exit.as_ref()?)));
-    let other = ended.filter(|(_, exit)| !exit.starts_with("fenced"));
+    let other = ended.filter(|(_, exit)| !exit.starts_with("a newer run"));
     other.map(|(run, exit)| format!("{} {}: {exit}", run.child, run.epoch)).collect()
 }
 
