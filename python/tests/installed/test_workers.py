@@ -322,6 +322,23 @@ class OutOfMemory(TestCase):
                 printed = subprocess.check_output([*joined, str(step_bytes)], **options)
                 self.assertRegex(printed, f"(?s){cause}.*the node lives")
 
+    def test_a_job_that_outgrows_its_cgroup_is_ended_with_the_figures(self):
+        cgroup = self.cgroup_of(400 << 20)
+        joined = ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', cgroup, find_binary()]
+        node = [find_binary(), "node", f"--python={sys.executable}"]
+        options = {"cwd": self.folder, "text": True, "stderr": subprocess.PIPE}
+        launch = [*joined, "run", "-n1", "--dashboard=0", "--", *node]
+        with subprocess.Popen(launch, stdout=subprocess.DEVNULL, **options) as cluster:
+            try:
+                self.assertTrue(any("dashboard is at" in line for line in cluster.stderr))
+                grow = "import time\nheld = [b'x' * (280 << 20)]\n"
+                grow += "while True:\n    held.append(b'x' * (1 << 20))\n    time.sleep(0.06)"
+                submit = [find_binary(), "submit", "--", sys.executable, "-c", grow]
+                job = subprocess.run(submit, timeout=PATIENCE_S, **options)
+            finally:
+                cluster.terminate()
+        self.assertRegex(job.stderr, r"the job was ended because .* of the 400 MiB of its cgroup")
+
     def cgroup_of(self, limit_bytes):
         """Creates a cgroup below that of this process."""
         own = Path("/proc/self/cgroup").read_text()

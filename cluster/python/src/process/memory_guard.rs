@@ -1,4 +1,4 @@
-//! Ends a Python process shortly before the kernel would end some process, or the whole container, and refuses replicas
+//! Ends a Python process or a job shortly before the kernel would end some process, or the whole container, and refuses replicas
 //! that are known not to fit.
 //!
 //! Invariants:
@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use mobula_actors::Fault;
 use mobula_actors::observe::Counter;
@@ -52,7 +52,7 @@ struct Findings {
     is_guarded: AtomicBool,
     by_service: Mutex<HashMap<String, ReplicaSize>>,
     /// When and why it has last ended a process.
-    last_end: Mutex<Option<(Instant, String)>>,
+    last_end: Mutex<Option<(SystemTime, String)>>,
 }
 
 #[derive(Debug)]
@@ -88,8 +88,9 @@ impl MemoryGuard {
     /// Returns a table with the last process that it has ended, which is a problem of the cluster for a while.
     pub(crate) fn table(&self) -> Option<StatusTable> {
         let (time, what) = self.1.last_end.lock().clone()?;
-        let mut table = StatusTable::new("Memory", ["Last process that was ended"]);
-        table.push([StatusValue::failure(what, time.elapsed())]);
+        let mut table = StatusTable::new("Memory", ["Time", "Last process that was ended"]);
+        let age = time.elapsed().unwrap_or_default();
+        table.push([StatusValue::Time(time), StatusValue::failure(what, age)]);
         Some(table)
     }
 }
@@ -186,7 +187,8 @@ fn end_cheapest(roster: &Roster, findings: &Findings, pressure: &Pressure) {
     if chosen.purpose.work == Work::Replica {
         findings.note_end(chosen, reserve_bytes);
     }
-    let blame = match largest(&candidates).filter(|it| it.pid != chosen.pid) {
+    let culprit = most_grown(&candidates, reserve_bytes).or_else(|| largest(&candidates));
+    let blame = match culprit.filter(|it| it.pid != chosen.pid) {
         Some(other) => format!("and {} (let that use less", share_of(other)),
         None => "(use less".to_owned(),
     };
@@ -195,8 +197,7 @@ fn end_cheapest(roster: &Roster, findings: &Findings, pressure: &Pressure) {
         extension::ENDED_FOR_MEMORY,
         chosen.private_bytes >> 20
     );
-    let Purpose { work, owner } = &chosen.purpose;
-    *findings.last_end.lock() = Some((Instant::now(), format!("the {work} {owner} {verdict}")));
+    *findings.last_end.lock() = Some((SystemTime::now(), format!("{} {verdict}", name_of(chosen))));
     Counter::of(KILLS_METRIC, &[]).increment(1);
     roster.end(chosen.pid, verdict);
 }
@@ -205,8 +206,16 @@ fn largest(candidates: &[Candidate]) -> Option<&Candidate> {
     candidates.iter().max_by_key(|candidate| candidate.private_bytes)
 }
 
-fn share_of(Candidate { pid, purpose, private_bytes, .. }: &Candidate) -> String {
-    format!("{} MiB by process {pid}, the {} {}", private_bytes >> 20, purpose.work, purpose.owner)
+fn most_grown(candidates: &[Candidate], reserve_bytes: u64) -> Option<&Candidate> {
+    candidates.iter().filter(|it| it.grown_bytes >= reserve_bytes).max_by_key(|it| it.grown_bytes)
+}
+
+fn share_of(it: &Candidate) -> String {
+    format!("{} MiB by process {}, {}", it.private_bytes >> 20, it.pid, name_of(it))
+}
+
+fn name_of(Candidate { purpose: Purpose { work, owner }, is_job, .. }: &Candidate) -> String {
+    if *is_job { format!("the job {owner}") } else { format!("the {work} {owner}") }
 }
 
 fn reserve_bytes(pressure: &Pressure) -> u64 {
@@ -222,12 +231,13 @@ fn choose(candidates: &[Candidate], reserve_bytes: u64) -> Option<&Candidate> {
     // Many small processes can fill a node too, so the large ones only come first (MG-1).
     let cheapest = candidates.iter().min_by_key(|candidate| {
         let is_small = candidate.private_bytes < reserve_bytes;
-        (is_small, candidate.purpose.work, !candidate.is_loading, Reverse(candidate.private_bytes))
+        // A job comes between the replicas that are loading and those that serve.
+        let work = if candidate.is_job { Work::Replica } else { candidate.purpose.work };
+        (is_small, work, !candidate.is_loading, !candidate.is_job, Reverse(candidate.private_bytes))
     })?;
     // MG-3.
     let is_serving = cheapest.purpose.work == Work::Replica && !cheapest.is_loading;
-    let grown = candidates.iter().max_by_key(|candidate| candidate.grown_bytes);
-    grown.filter(|it| is_serving && it.grown_bytes >= reserve_bytes).or(Some(cheapest))
+    most_grown(candidates, reserve_bytes).filter(|_| is_serving).or(Some(cheapest))
 }
 
 #[cfg(test)]
@@ -236,7 +246,7 @@ mod tests {
 
     fn process(pid: u32, work: Work, private_bytes: u64) -> Candidate {
         let purpose = Purpose { work, owner: "model".into() };
-        Candidate { pid, purpose, private_bytes, grown_bytes: 0, is_loading: false }
+        Candidate { pid, purpose, private_bytes, grown_bytes: 0, is_loading: false, is_job: false }
     }
 
     fn chosen(processes: &[(Work, u64)]) -> Option<u32> {
@@ -253,6 +263,16 @@ mod tests {
         assert_eq!(beside(Candidate { is_loading: true, ..process(1, Work::Replica, 100) }), 1);
         assert_eq!(beside(Candidate { grown_bytes: 90, ..process(1, Work::Actor, 100) }), 1);
         assert_eq!(beside(Candidate { grown_bytes: 5, ..process(1, Work::Actor, 500) }), 0);
+    }
+
+    /// MG-1.
+    #[test]
+    fn a_job_is_ended_after_tasks_and_loading_replicas_but_before_what_serves() {
+        let job = Candidate { is_job: true, ..process(0, Work::Task, 100) };
+        let beside = |other| choose(&[job.clone(), other], 20).unwrap().pid;
+        assert_eq!(beside(process(1, Work::Task, 50)), 1);
+        assert_eq!(beside(Candidate { is_loading: true, ..process(1, Work::Replica, 50) }), 1);
+        assert_eq!([Work::Replica, Work::Actor].map(|it| beside(process(1, it, 500))), [0, 0]);
     }
 
     /// MG-4.

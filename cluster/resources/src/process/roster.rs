@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
@@ -111,12 +111,16 @@ pub struct Candidate {
     pub grown_bytes: u64,
     /// Whether it is a replica that has not become ready yet.
     pub is_loading: bool,
+    /// Whether it is a job, whose purpose is that of a task with the id of the job.
+    pub is_job: bool,
 }
 
 struct Entry {
     pid: u32,
     kill: Box<dyn Fn() + Send + Sync>,
     purpose: Mutex<Option<Purpose>>,
+    /// The id of the job that it is. Metrics have no label for that, since each run has another.
+    job: OnceLock<String>,
     /// Why the node has ended it.
     verdict: Mutex<Option<String>>,
     /// Its processor time at the previous census.
@@ -140,9 +144,9 @@ impl Roster {
         }
         let previous = Mutex::new((Instant::now(), Duration::ZERO));
         let purpose = Mutex::new(purpose);
-        let (verdict, is_ready, settled_bytes) = Default::default();
+        let (job, verdict, is_ready, settled_bytes) = Default::default();
         let entry =
-            Arc::new(Entry { pid, kill, purpose, verdict, previous, is_ready, settled_bytes });
+            Arc::new(Entry { pid, kill, purpose, job, verdict, previous, is_ready, settled_bytes });
         self.entries.lock().insert(pid, entry.clone());
         self.listed.notify_one();
         Listing { roster: self, entry, has_crashed: false }
@@ -175,17 +179,18 @@ impl Roster {
         latest.insert((expiry, Census { processes, memory_bytes })).1.clone()
     }
 
-    /// Returns the processes that have a purpose, with their memory at this moment.
+    /// Returns the processes that have a purpose or are jobs, with their memory at this moment.
     pub fn candidates(&self) -> Vec<Candidate> {
         let usage = usage::sample();
         let describe = |entry: &Arc<Entry>| {
-            let purpose = entry.purpose.lock().clone()?;
+            let purpose = entry.purpose_or_job()?;
             let private_bytes = entry.private_bytes(&*usage);
             let settled_bytes = entry.settled_bytes.load(Ordering::Relaxed);
             Some(Candidate {
                 pid: entry.pid,
                 is_loading: purpose.work == Work::Replica
                     && !entry.is_ready.load(Ordering::Relaxed),
+                is_job: entry.job.get().is_some(),
                 purpose,
                 private_bytes,
                 grown_bytes: private_bytes.saturating_sub(settled_bytes),
@@ -204,6 +209,14 @@ impl Roster {
             }
         }
         ready.is_ready.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that a process without a purpose is a job, which may be ended for lack of memory too.
+    pub fn note_job(&self, pid: u32, id: String) {
+        if let Some(entry) = self.entries.lock().get(&pid) {
+            pressure::volunteer(pid);
+            entry.job.get_or_init(|| id);
+        }
     }
 
     /// Kills a process for lack of memory. `verdict` continues a sentence about it (UV-1).
@@ -248,10 +261,10 @@ impl Listing {
         self.has_crashed = !status.success();
     }
 
-    /// If the process has a purpose and was killed for lack of memory, logs that and returns the rest of a
+    /// If the process is a [`Candidate`] and was killed for lack of memory, logs that and returns the rest of a
     /// sentence about it (UV-1).
     pub fn memory_verdict(&self, status: ExitStatus) -> Option<String> {
-        let Purpose { owner, .. } = self.entry.purpose.lock().clone()?;
+        let Purpose { owner, .. } = self.entry.purpose_or_job()?;
         if status.signal() != Some(libc::SIGKILL) {
             return None;
         }
@@ -263,6 +276,11 @@ impl Listing {
 }
 
 impl Entry {
+    fn purpose_or_job(&self) -> Option<Purpose> {
+        let job = self.job.get().map(|id| Purpose { work: Work::Task, owner: id.clone() });
+        job.or_else(|| self.purpose.lock().clone())
+    }
+
     fn private_bytes(&self, usage: &dyn Usage) -> u64 {
         let family = usage.with_descendants(self.pid.cast_signed());
         family.into_iter().filter_map(|pid| usage.private_bytes(pid)).sum()

@@ -12,7 +12,7 @@ use mobula_node::{Member, Node, WeakNode};
 use tokio::sync::oneshot;
 
 use super::job::{Job, State};
-use super::protocol::{Attempt, JobMsg, JobSpec, TRANSFER_TIMEOUT, Update};
+use super::protocol::{Attempt, INTERRUPTED, JobMsg, JobSpec, TRANSFER_TIMEOUT, Update};
 use super::runner::{Runner, until_down};
 use super::service::Jobs;
 
@@ -109,9 +109,8 @@ async fn place(node: &Node, role: &JobRole, spec: JobSpec, number: u32) {
 
 /// Ends an attempt whose runner is gone.
 fn interrupt(role: &JobRole, attempt: Attempt) {
-    let reason = "the job was interrupted: its node has stopped or died";
     // If the role has passed on meanwhile, the next holder does this.
-    let _ = role.change(|job| job.apply(Update::Exited(attempt, Err(reason.into()))));
+    let _ = role.change(|job| job.apply(Update::Exited(attempt, Err(INTERRUPTED.into()))));
 }
 
 async fn fetch_output(node: &Node, holder: NodeId, job: &Job) -> Result<(), Fault> {

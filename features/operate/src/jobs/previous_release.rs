@@ -58,11 +58,9 @@ impl Replicas {
     async fn follow(&mut self, attempt: Attempt, prepared: Prepared) -> Result<u8, Failure> {
         self.report(Update::Running(attempt)).await?;
         let (sender, output) = mpsc::channel(1);
-        let (status, ()) = tokio::try_join!(
-            prepared.run(self.node.clone(), sender),
-            self.forward(attempt, output)
-        )?;
-        Ok(status)
+        let (status, forwarded) =
+            tokio::join!(prepared.run(self.node.clone(), sender), self.forward(attempt, output));
+        forwarded.and(status)
     }
 
     async fn forward(

@@ -4,31 +4,39 @@ use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::try_join;
 use mobula_actors::Fault;
 use mobula_actors::demand::{DeviceShare, Share};
 use mobula_environments::{EnvError, Environment, Installed, Loan, Python};
 use mobula_node::{Node, extension};
 use mobula_platform::files::{PrivateFolder, private_folder};
 use mobula_resources::process::ChildProcess;
+use mobula_resources::process::roster::Roster;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 use tokio::sync::mpsc::Sender;
+use tokio::time::timeout;
 
 use super::leftovers::Files;
-use super::protocol::{JobSpec, Stream, TRANSFER_TIMEOUT};
+use super::protocol::{INTERRUPTED, JobSpec, Stream, TRANSFER_TIMEOUT};
+use super::service::Jobs;
 use crate::launch::subprocess::exit_code;
 
 const CHUNK_BYTES: usize = 16 << 10;
 /// The pause after a short read, in which small writes accumulate into one chunk.
 const COALESCE: Duration = Duration::from_millis(10);
+/// How long a job has between SIGTERM and SIGKILL.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) type Output = (Stream, Vec<u8>);
 
 /// One attempt of a job, with its files in place.
 pub(super) struct Prepared {
+    id: String,
     command: Vec<String>,
     dir: PrivateFolder,
     environment: Environment,
@@ -57,6 +65,7 @@ pub(super) async fn prepare(spec: &JobSpec, devices: Vec<DeviceShare>) -> Result
         tokio::task::spawn_blocking(write).await??;
     }
     Ok(Prepared {
+        id: spec.token.job_id(),
         command: spec.command.clone(),
         dir,
         environment,
@@ -66,11 +75,23 @@ pub(super) async fn prepare(spec: &JobSpec, devices: Vec<DeviceShare>) -> Result
 }
 
 impl Prepared {
-    /// Installs the environment, runs the program and returns its exit status. Dropping the future
-    /// kills it.
+    /// Installs the environment, runs the program and returns its exit status. The program gets SIGTERM
+    /// when `output` is closed or the node is drained. Dropping the future kills it.
     pub(super) async fn run(self, node: Node, output: Sender<Output>) -> Result<u8, Failure> {
-        match self.environment.install(&node, Some(self.dir.path())).await {
-            Ok(installed) => self.execute(&node, &installed, output).await.map_err(Failure::Other),
+        let mut is_stopping = Jobs::of(&node).map_err(Failure::Other)?.is_stopping.subscribe();
+        let mut stop = std::pin::pin!(async {
+            tokio::select! {
+                () = output.closed() => {}
+                _ = is_stopping.wait_for(|is_stopping| *is_stopping) => {}
+            }
+        });
+        let installed = tokio::select! {
+            biased;
+            () = &mut stop => return Err(Failure::Other(Fault::new(INTERRUPTED))),
+            installed = self.environment.install(&node, Some(self.dir.path())) => installed,
+        };
+        match installed {
+            Ok(it) => self.execute(&node, &it, &output, stop).await.map_err(Failure::Other),
             Err(EnvError::Invalid(why)) => Err(Failure::Permanent(why)),
             Err(other) => Err(Failure::Other(other.into())),
         }
@@ -80,7 +101,8 @@ impl Prepared {
         &self,
         node: &Node,
         installed: &Installed,
-        output: Sender<Output>,
+        output: &Sender<Output>,
+        stop: impl Future<Output = ()>,
     ) -> Result<u8, Fault> {
         let (program, args) =
             self.command.split_first().ok_or_else(|| Fault::new("the job has no program"))?;
@@ -110,10 +132,13 @@ impl Prepared {
             }
         };
         child.enlist(extension::engine(node).attached(), None);
-        let exited = async { Ok(child.wait().await?) };
+        extension::engine(node).attached::<Roster>().note_job(child.id(), self.id.clone());
         let (stdout, stderr) =
-            (forward(stdout, Stream::Stdout, &output), forward(stderr, Stream::Stderr, &output));
-        let (status, (), ()) = tokio::try_join!(exited, stdout, stderr)?;
+            (forward(stdout, Stream::Stdout, output), forward(stderr, Stream::Stderr, output));
+        let status = wait(&mut child, try_join(stdout, stderr), stop).await?;
+        if let Some(verdict) = child.memory_verdict(status) {
+            output.send((Stream::Stderr, format!("mobula: the job {verdict}\n").into())).await?;
+        }
         if let Some(warning) = Files::below(self.dir.path()).await.warning_since(&before) {
             output.send((Stream::Stderr, warning.into())).await?;
         }
@@ -134,6 +159,23 @@ impl Prepared {
     }
 }
 
+/// Waits for the end of a job and of its output. One that was told to `stop` has not finished, whatever its status.
+async fn wait(
+    child: &mut ChildProcess,
+    forwarded: impl Future<Output = Result<((), ()), Fault>>,
+    stop: impl Future<Output = ()>,
+) -> Result<ExitStatus, Fault> {
+    let forwarded = forwarded.shared();
+    tokio::select! {
+        biased;
+        ended = try_join(async { Ok(child.wait().await?) }, forwarded.clone()) => return Ok(ended?.0),
+        () = stop => child.group().terminate(),
+    }
+    // The output comes first: a shell ends at once, and waiting for it would kill the programs that it has started.
+    drop(timeout(STOP_TIMEOUT, forwarded.then(|_| child.wait())).await);
+    Err(Fault::new(INTERRUPTED))
+}
+
 /// Returns the exit status that a shell would have, and a line for the output.
 fn not_started(program: &str, error: &io::Error) -> (u8, String) {
     let (status, remedy) = match error.kind() {
@@ -151,7 +193,8 @@ async fn forward(
     let mut pipe = Receiver::from_owned_fd(pipe.into())?;
     let mut buffer = vec![0; CHUNK_BYTES];
     while let length @ 1.. = pipe.read(&mut buffer).await? {
-        output.send((stream, buffer[..length].to_vec())).await?;
+        // This fails for a job that has been cancelled, which must still be able to write.
+        let _ = output.send((stream, buffer[..length].to_vec())).await;
         if length < CHUNK_BYTES {
             tokio::time::sleep(COALESCE).await;
         }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// How long the files of a job may take to reach a node.
 pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const INTERRUPTED: &str = "the job was interrupted: its node has stopped or died";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct JobSpec {

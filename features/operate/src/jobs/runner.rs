@@ -106,7 +106,7 @@ pub(super) async fn until_down(actor: &ActorRef<NoMessage>) {
     let _ = ended.await;
 }
 
-/// Runs the process unless another runner has had this attempt, and kills it if the job is cancelled.
+/// Runs the process unless another runner has had this attempt, and ends it if the job is cancelled.
 async fn run_attempt(node: Node, role: &JobRole, attempt: Attempt, prepared: Prepared) {
     let apply = |update| role.change(|job| job.apply(update)).unwrap_or(false);
     // A standby that refuses the record is logged, and must not keep the job from running.
@@ -116,20 +116,21 @@ async fn run_attempt(node: Node, role: &JobRole, attempt: Attempt, prepared: Pre
         return;
     }
     let (sender, mut output) = mpsc::channel::<Output>(1);
-    let store_output = async {
+    let store_output = async move {
         let mut position = (attempt.number, 0);
         while let Some((stream, bytes)) = output.recv().await {
             position.1 += 1;
             apply(Update::Output(attempt, Chunk { position, stream, bytes }));
         }
     };
-    tokio::select! {
-        biased;
-        () = role.until(|job| job.state != State::Running(attempt)) => {}
-        (ended, ()) = async { tokio::join!(prepared.run(node, sender), store_output) } => {
-            apply(update_for(attempt, ended));
+    let store_until_cancelled = async {
+        tokio::select! {
+            () = role.until(|job| job.state != State::Running(attempt)) => {}
+            () = store_output => {}
         }
-    }
+    };
+    let (ended, ()) = tokio::join!(prepared.run(node, sender), store_until_cancelled);
+    apply(update_for(attempt, ended));
 }
 
 /// Replaces the actor that holds the demand whenever it ends. Returns only if the node is declared dead.

@@ -4,6 +4,7 @@
 //! unfinished.
 
 use std::cmp::Reverse;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -14,6 +15,7 @@ use mobula_node::roles::Roles;
 use mobula_node::{Extension, Node, StatusTable, StatusValue, WeakNode};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::duty::{JobDuty, JobRole};
@@ -28,6 +30,10 @@ const STORED_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Default)]
 pub(crate) struct Jobs {
+    /// Whether the programs are to end. It has a receiver for each of them.
+    pub(super) is_stopping: watch::Sender<bool>,
+    /// Whether a drain lets them finish. An autoscaler waits for that.
+    pub(crate) outlast_drain: AtomicBool,
     roles: OnceLock<Arc<Roles<JobDuty>>>,
     /// The placements that this node has begun, and the attempts that run here.
     tasks: Mutex<JoinSet<()>>,
@@ -86,6 +92,11 @@ impl Jobs {
                 role.end();
             }
         }
+    }
+
+    async fn end_programs(&self) {
+        self.is_stopping.send_replace(true);
+        self.is_stopping.closed().await;
     }
 
     fn all(&self) -> Vec<JobRole> {
@@ -168,9 +179,16 @@ impl Extension for Jobs {
         vec![table]
     }
 
+    async fn drain(&self, _: Duration) {
+        if !self.outlast_drain.load(Ordering::SeqCst) {
+            self.end_programs().await;
+        }
+    }
+
     async fn stop(&self) {
         // The tasks are taken out, since the lock cannot be held while they end.
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        self.end_programs().await;
         tasks.shutdown().await;
     }
 }

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use rustix::process::Signal;
+
 use crate::support::{Cluster, await_end, eventually};
 
 /// Prints the process id of its node, and ends when the file `go` appears.
@@ -35,6 +37,29 @@ fn a_job_survives_its_terminal_until_it_is_cancelled() {
     cluster.command(&["submit", "--cancel", id.trim()]).finish(0);
     assert!(attached.finish(1).contains("cancelled"));
     await_end(&child);
+}
+
+#[test]
+fn a_job_can_save_its_work_when_it_is_cancelled_and_when_its_node_is_drained() {
+    // The outer shell ends at the signal, and the inner one prints while it saves.
+    let inner = r#"trap 'sleep 0.2; echo saving; echo saved >"$TMPDIR/$0"; exit 0' TERM
+        echo "begun $$"; while :; do sleep 0.1; done"#;
+    let cluster = start(2);
+    let submit = |name| {
+        let words =
+            ["submit", "--label=node=node-2", "sh", "-c", r#"sh -c "$0" "$1"; true"#, inner, name];
+        let job = cluster.command(&words);
+        let (id, process) = (job.expect("following the job "), job.expect("begun "));
+        (job, id, process)
+    };
+    let (_cancelled, id, process) = submit("cancelled");
+    cluster.command(&["submit", "--cancel", id.trim()]).finish(0);
+    await_end(&process);
+    let (mut drained, ..) = submit("drained");
+    cluster.signal("node-2", Signal::TERM);
+    let output = drained.finish(1);
+    assert!(output.contains("saving") && output.contains("interrupted"), "{output}");
+    assert!(cluster.path("cancelled").exists() && cluster.path("drained").exists());
 }
 
 #[test]
