@@ -9,8 +9,10 @@ import threading
 import time
 import traceback
 from collections.abc import Awaitable, Callable
-from functools import partial
+from contextvars import ContextVar
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 from .._process.log import RecordPrinter
 from .._runtime.poison import end_if_poisoned
@@ -22,6 +24,8 @@ if TYPE_CHECKING:
 # `features/serve/src/python/servers.rs` asks for it.
 HEALTH_PATH = "/.mobula/health"
 CLIENT_HEADER = b"x-mobula-client"
+# `features/serve/src/http/route.rs` removes it from the response, and counts the request under its value.
+ROUTE_HEADER = b"x-mobula-route"
 # The node closes idle connections sooner.
 KEEP_ALIVE_S = 60
 # After its background tasks, this process waits for abandoned requests, and then for its own shutdown.
@@ -30,6 +34,8 @@ POLL_INTERVAL_S = 0.05
 
 # One entry for each request whose handler goes on after its response.
 _background: set[object] = set()
+# The request whose exception is about to be logged.
+_failed_request: ContextVar[str | None] = ContextVar("failed_request", default=None)
 
 
 def main(path: str, socket: str, scheme: str) -> None:
@@ -70,12 +76,19 @@ def main(path: str, socket: str, scheme: str) -> None:
 def _print_records() -> None:
     """Lets the node log each record whole and with its level. The application keeps its formats."""
     logging.getLogger("uvicorn").handlers = [RecordPrinter()]
+    logging.getLogger("uvicorn.error").addFilter(_name_request)
     logging.lastResort = RecordPrinter(logging.WARNING)
     handlers = logging.getLogger().handlers
     for index, handler in enumerate(handlers):
         if type(handler) is logging.StreamHandler and handler.stream in (sys.stdout, sys.stderr):
             printer = handlers[index] = RecordPrinter(handler.level)
             printer.formatter, printer.filters = handler.formatter, handler.filters
+
+
+def _name_request(record: logging.LogRecord) -> bool:
+    if record.exc_info:
+        record.stack_info = record.stack_info or _failed_request.get()
+    return True
 
 
 def _end_after_background_tasks(stop: Callable[[], None]) -> None:
@@ -117,15 +130,18 @@ def _behind_listener(app: Application, *, has_tls: bool) -> Application:
     async def handle(scope: Message, receive: Receive, send: Send) -> None:
         client = _take_client(scope.get("headers", []))
         if client is not None:
-            host, _, port = client.rpartition(":")
-            scope["client"] = (host.strip("[]"), int(port)) if host else None
+            scope["client"] = _address(client)
             if has_tls:
                 scope["scheme"] += "s"
         elif scope.get("path") == HEALTH_PATH:
-            return await _answer_check(send)
+            return await _answer_check(scope["query_string"], send)
 
         def send_and_note(message: Message) -> Awaitable[None]:
-            if message["type"] == "http.response.body" and not message.get("more_body"):
+            if message["type"] == "http.response.start":
+                if "route" in scope:
+                    # The application may use its message and its list again.
+                    message = {**message, "headers": [*message.get("headers", ()), _route_header(scope)]}
+            elif message["type"] == "http.response.body" and not message.get("more_body"):
                 _background.add(send)
             return send(message)
 
@@ -133,6 +149,8 @@ def _behind_listener(app: Application, *, has_tls: bool) -> Application:
             await app(scope, receive, send_and_note)
         except Exception as error:
             end_if_poisoned(error)
+            if client is not None:
+                _failed_request.set(_describe(scope))
             # uvicorn would close the connection, which may have another client's request by now.
             if not getattr(getattr(send, "__self__", None), "response_complete", False):
                 raise
@@ -143,20 +161,56 @@ def _behind_listener(app: Application, *, has_tls: bool) -> Application:
     return handle
 
 
-def _take_client(headers: list[tuple[bytes, bytes]]) -> str | None:
+def _take_client(headers: list[tuple[bytes, bytes]]) -> bytes | None:
     """Removes the header from the list. It is at the end, or nearly so."""
     for index in range(len(headers) - 1, -1, -1):
         if headers[index][0] == CLIENT_HEADER:
-            return headers.pop(index)[1].decode()
+            return headers.pop(index)[1]
     return None
 
 
-async def _answer_check(send: Send) -> None:
-    """An answer shows that the event loop runs, and that hung handlers have not taken all threads."""
-    # Background tasks can occupy the threads for any time.
-    if not _background and (threads := sys.modules.get("anyio.to_thread")) is not None:
-        await threads.run_sync(lambda: None)
-    await send({"type": "http.response.start", "status": 204})
+@lru_cache(maxsize=1024)
+def _address(client: bytes) -> tuple[str, int] | None:
+    host, _, port = client.decode().rpartition(":")
+    return (host.strip("[]"), int(port)) if host else None
+
+
+def _route_header(scope: Message) -> tuple[bytes, bytes]:
+    """Names the route that FastAPI or Starlette has chosen by its pattern, so that the names are few."""
+    route = scope["route"]
+    # Only this has the prefix of an included router, in later versions of FastAPI.
+    if "fastapi" in scope:
+        included = scope["fastapi"].get("effective_route_context")
+        route = included if included and getattr(included, "original_route", None) is route else route
+    path = getattr(route, "path_format", None) or "other"
+    if "app_root_path" in scope and not hasattr(route, "routes"):
+        # The path of a mounted application is known only with the values of its parameters.
+        has_values = len(scope.get("path_params", ())) > path.count("{")
+        path = ("/..." if has_values else scope["root_path"]) + path
+    return _header_of(path)
+
+
+@lru_cache(maxsize=1024)
+def _header_of(route: str) -> tuple[bytes, bytes]:
+    return ROUTE_HEADER, quote(route, safe="/{}:").encode()
+
+
+def _describe(scope: Message) -> str:
+    """Leaves out the query, which may hold secrets."""
+    request_id = dict(scope["headers"]).get(b"x-request-id", b"").decode("ascii", "replace")
+    return f"in the request {scope.get('method', 'GET')} {quote(scope['path'])}, with the id {request_id}"
+
+
+async def _answer_check(query: bytes, send: Send) -> None:
+    """An answer shows that the event loop runs, and that requests get a thread. The node asks an application
+    that has failed this whether it has `background` tasks, since it then lets those finish."""
+    threads = sys.modules.get("anyio.to_thread")
+    if not query and threads is not None:
+        use = threads.current_default_thread_limiter().statistics()
+        # Background tasks may occupy the threads for any time, as long as nothing else needs one.
+        if use.borrowed_tokens + use.tasks_waiting > len(_background):
+            await threads.run_sync(lambda: None)
+    await send({"type": "http.response.start", "status": 404 if query and not _background else 204})
     await send({"type": "http.response.body"})
 
 

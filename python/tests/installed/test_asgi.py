@@ -3,8 +3,12 @@
 import hashlib
 import os
 import signal
+import subprocess
 from contextlib import closing
+from functools import partial
 from http.client import IncompleteRead
+from socket import AF_UNIX
+from socket import socket as Socket
 
 from served import Served, load, send
 from websockets.exceptions import ConnectionClosed, InvalidStatus
@@ -13,10 +17,10 @@ from websockets.sync.client import connect
 from support import PATIENCE_S, TestCase, eventually, has_ended
 
 APP = r"""
-    import asyncio, hashlib, os, threading
+    import asyncio, hashlib, os, threading, time
     from contextlib import asynccontextmanager
     from pathlib import Path
-    from fastapi import BackgroundTasks, FastAPI, Request, Response, WebSocket
+    from fastapi import APIRouter, BackgroundTasks, FastAPI, Request, Response, WebSocket
     from fastapi.responses import StreamingResponse
 
     VERSION = 1
@@ -58,6 +62,22 @@ APP = r"""
     @app.get("/stick")
     def stick():
         threading.Event().wait()
+
+    @app.get("/archive")
+    async def archive(tasks: BackgroundTasks):
+        def wait_for_disk():
+            while not Path("disk").exists():
+                time.sleep(0.05)
+            Path("archived").touch()
+        tasks.add_task(wait_for_disk)
+        return os.getpid()
+
+    users, admin = APIRouter(), FastAPI()
+    for router in (users, admin):
+        router.get("/{number}")(lambda number: 1 / int(number))
+    app.include_router(users, prefix="/users")
+    app.mount("/admin", admin)
+    app.mount("/shops/{shop}", admin)
 
     @app.get("/download")
     def download(fails: bool = False):
@@ -122,6 +142,18 @@ class Requests(TestCase):
         self.assertEqual((statuses, {it.status for it in answers}), ([500, 200] * 5, {200}))
         self.served.await_log("ZeroDivisionError")
 
+    def test_requests_are_counted_by_the_patterns_of_their_routes(self):
+        paths = "/users/1 /users/2 /users/0 /admin/1 /shops/a/1 /shops/b/1 /nothing/1 /nothing/2".split()
+        self.assertNotIn("x-mobula-route", self.served.ask("/version").headers)
+        for path in paths:
+            self.served.ask(path, x_request_id=f"id-of-{path}")
+        counted = partial(self.served.metric, "mobula_serve_responses_total")
+        routes = ["/users/{number}", "/admin/{number}", "/.../{number}"]
+        self.assertEqual([counted(route=route, status=200) for route in routes], [2, 1, 2])
+        self.assertEqual(counted(route="/users/{number}", status=500), 1)
+        self.assertGreaterEqual(counted(route="other", status=404), 2)
+        self.served.await_log("in the request GET /users/0, with the id id-of-/users/0")
+
     def test_long_connections_take_no_place_from_requests(self):
         with socket_of(self.served) as socket, closing(send(self.served.url, "/events")) as connection:
             with connection.getresponse() as events:
@@ -160,12 +192,29 @@ class Lives(TestCase):
         served.reload()
         self.assertTrue((served.folder / "invoice").exists())
 
-    def test_a_replica_whose_threads_all_hang_is_replaced(self):
+    def test_a_replica_whose_threads_all_hang_is_replaced_and_finishes_its_background_tasks(self):
         served = serve(self.addCleanup, "--health-timeout=3", "--concurrency=64")
+        pid = served.ask("/archive").json
         for _ in range(40):
             self.addCleanup(send(served.url, "/stick").close)
         served.await_log("unhealthy for 3s")
         self.assertEqual(served.ask("/download").status, 200)
+        (served.folder / "disk").touch()
+        eventually((served.folder / "archived").exists)
+        eventually(lambda: has_ended(pid))
+
+    def test_background_tasks_may_take_all_threads_if_no_request_needs_one(self):
+        served = serve(self.addCleanup, "--concurrency=64")
+        (pid,) = {served.ask("/archive").json for _ in range(45)}
+        # The node asks in the same way.
+        command = subprocess.check_output(["ps", "-ww", "-o", "args=", "-p", str(pid)], text=True)
+        (path,) = (word for word in command.split() if "mobula-server-" in word)
+        with Socket(AF_UNIX) as check:
+            check.settimeout(PATIENCE_S)
+            check.connect(path)
+            check.sendall(b"GET /.mobula/health HTTP/1.0\r\n\r\n")
+            self.assertIn(b" 204 ", check.recv(100))
+        (served.folder / "disk").touch()
 
     def test_a_frozen_server_is_replaced_and_none_outlives_a_killed_node(self):
         served = serve(self.addCleanup, "--health-timeout=3")

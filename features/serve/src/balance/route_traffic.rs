@@ -12,6 +12,10 @@ use super::traffic::p99;
 /// Periods begin at the same times on all nodes, so that the dashboard can add them up.
 const PERIOD_S: u64 = 30;
 const PERIODS_MAX: u64 = 20;
+/// An application names its routes itself, and each becomes a label of metrics.
+const ROUTES_MAX: usize = 256;
+/// The routes whose periods fit into one table of the dashboard.
+const REPORTED_MAX: usize = 10;
 
 /// By path. A route keeps its figures when an update renews the routes.
 #[derive(Default)]
@@ -43,23 +47,33 @@ impl Routes {
         self.0.lock().entry(path.to_owned()).or_default().clone()
     }
 
-    /// Returns the periods that had requests, the latest first.
+    pub(crate) fn admits(&self, path: &str) -> bool {
+        let routes = self.0.lock();
+        routes.len() < ROUTES_MAX || routes.contains_key(path)
+    }
+
+    /// Returns the periods that had requests: first of the routes with errors, and then of the busiest.
     pub(crate) fn figures(&self, now: SystemTime) -> Vec<RouteFigures> {
-        let mut figures = Vec::new();
+        let mut routes = Vec::new();
         for (route, traffic) in self.0.lock().iter() {
             let periods = traffic.0.lock();
-            figures.extend(periods.iter().filter(|it| it.is_recent(number_at(now))).map(
-                |period| RouteFigures {
-                    route: route.clone(),
-                    began: UNIX_EPOCH + Duration::from_secs(period.number * PERIOD_S),
-                    requests: period.seconds.count() as u64,
-                    errors: period.errors,
-                    p99: p99(&period.seconds),
-                },
+            routes.push(Vec::from_iter(
+                periods.iter().filter(|it| it.is_recent(number_at(now))).map(|period| {
+                    RouteFigures {
+                        route: route.clone(),
+                        began: UNIX_EPOCH + Duration::from_secs(period.number * PERIOD_S),
+                        requests: period.seconds.count() as u64,
+                        errors: period.errors,
+                        p99: p99(&period.seconds),
+                    }
+                }),
             ));
         }
-        figures.sort_by_key(|it| std::cmp::Reverse(it.began));
-        figures
+        routes.sort_by_key(|periods| {
+            let total = |of: fn(&RouteFigures) -> u64| periods.iter().map(of).sum::<u64>();
+            std::cmp::Reverse((total(|it| it.errors), total(|it| it.requests)))
+        });
+        routes.into_iter().take(REPORTED_MAX).flatten().collect()
     }
 }
 
@@ -105,8 +119,20 @@ mod tests {
             let figures = routes.figures(at(now)).into_iter();
             Vec::from_iter(figures.map(|it| (it.route, it.began, it.requests, it.errors)))
         };
-        assert_eq!(seen(50), [("/b".into(), at(30), 1, 0), ("/a".into(), at(0), 2, 1)]);
-        assert_eq!(routes.figures(at(50))[1].p99.unwrap().as_secs_f64().round() as u64, 2);
+        assert_eq!(seen(50), [("/a".into(), at(0), 2, 1), ("/b".into(), at(30), 1, 0)]);
+        assert_eq!(routes.figures(at(50))[0].p99.unwrap().as_secs_f64().round() as u64, 2);
         assert_eq!(seen(610).len(), 1);
+    }
+
+    #[test]
+    fn the_routes_are_bounded_and_a_rare_one_with_errors_is_reported() {
+        let (routes, now) = (Routes::default(), SystemTime::now());
+        routes.of("/rare").add(now, now, true);
+        for number in (1..ROUTES_MAX).chain(1..ROUTES_MAX) {
+            routes.of(&format!("/{number}")).add(now, now, false);
+        }
+        assert!(routes.admits("/rare") && !routes.admits("/further"));
+        let figures = routes.figures(now);
+        assert_eq!((&*figures[0].route, figures.len()), ("/rare", REPORTED_MAX));
     }
 }

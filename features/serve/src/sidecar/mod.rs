@@ -105,8 +105,12 @@ impl Sidecar {
         let ((stop, stopped), (health, is_healthy)) = (oneshot::channel(), watch::channel(true));
         let watch = process.watch(health, stopped, stop_timeout, Box::new(ctx.ender()));
         ctx.outlast(tokio::spawn(async move {
-            watch.await;
-            drop(files);
+            let Some(mut process) = watch.await else { return };
+            // The actor ends now, so that its replacement does not wait for tasks that may hang too.
+            tokio::spawn(async move {
+                process.terminate(stop_timeout).await;
+                drop((process, files));
+            });
         }));
         Ok(Self { upstream, is_healthy, stop })
     }

@@ -20,6 +20,8 @@ use super::progress::Progress;
 use super::upstream::{Address, Upstream};
 use crate::limits::HEALTH_INTERVAL;
 
+/// `python/mobula/_serving/asgi.py` answers this path itself.
+const ASGI_HEALTH_PATH: &str = "/.mobula/health";
 /// The shortest pause between two checks of a server that starts.
 const START_PAUSE_MIN: Duration = Duration::from_millis(20);
 
@@ -99,29 +101,36 @@ impl ServerProcess {
         }
     }
 
-    /// Ends the actor when the server fails, and the server when the actor ends.
+    /// Ends the actor when the server fails, and the server when the actor ends. Returns an unhealthy
+    /// application that is still running, because it has background tasks.
     pub(super) async fn watch(
         mut self,
         health: watch::Sender<bool>,
         stop: oneshot::Receiver<()>,
         stop_timeout: Duration,
         end_actor: Box<dyn Fn(Exit) + Send + Sync>,
-    ) {
+    ) -> Option<Self> {
         let group = self.child.group();
         let limit = Some(self.memory_bytes).filter(|&bytes| bytes > 0).unwrap_or(u64::MAX);
         let fault = tokio::select! {
             status = self.child.wait() => {
                 health.send_replace(false);
-                return end_actor(Exit::Failed(self.explain(status).await));
+                end_actor(Exit::Failed(self.explain(status).await));
+                return None;
             }
-            fault = stay_healthy(&self.upstream, &self.command, &health) => Some(fault),
+            fault = stay_healthy(&self.upstream, &self.command, &health) => {
+                if self.has_background_tasks().await {
+                    end_actor(Exit::Failed(fault));
+                    return Some(self);
+                }
+                Some(fault)
+            }
             () = group.exceeds(|| limit) => {
                 Some(Fault::new(format!("the server has used more than its {limit} bytes of memory")))
             }
             asked = stop => {
                 if asked.is_ok() {
-                    group.terminate();
-                    drop(timeout(stop_timeout, self.child.wait()).await);
+                    self.terminate(stop_timeout).await;
                 }
                 None
             }
@@ -130,6 +139,19 @@ impl ServerProcess {
         fault.into_iter().for_each(|fault| end_actor(Exit::Failed(fault)));
         // Its GPUs are free only now. This fails if the status has been collected above.
         drop(self.child.wait().await);
+        None
+    }
+
+    /// Sends SIGTERM, and waits for the end.
+    pub(super) async fn terminate(&mut self, limit: Duration) {
+        self.child.group().terminate();
+        drop(timeout(limit, self.child.wait()).await);
+    }
+
+    async fn has_background_tasks(&self) -> bool {
+        let path = format!("{ASGI_HEALTH_PATH}?background");
+        self.command.health_path.as_deref() == Some(ASGI_HEALTH_PATH)
+            && timeout(HEALTH_INTERVAL, self.upstream.check(Some(&path))).await == Ok(Ok(()))
     }
 
     async fn explain(&mut self, status: io::Result<ExitStatus>) -> Fault {

@@ -24,7 +24,7 @@ use crate::balance::status::ServiceStatus;
 use crate::balance::stream::ServiceStream;
 use crate::error::RequestError;
 use crate::http::relay::{Chunks, Framing};
-use crate::http::route::Route;
+use crate::http::route::{INNER_ROUTE, Route};
 use crate::http::{Http, json};
 use crate::limits::{CONNECTION_DRAIN_TIMEOUT, MODEL_AFFINITY_WAIT};
 use crate::service::Service;
@@ -113,8 +113,10 @@ fn forwarder(path: &str, service: &Service<ProxyMsg>, server: Server) -> MethodR
         .balancer
         .set_health_check(&HealthCheck::new(|reply| ProxyMsg(Message::AwaitHealth(reply))));
     let node = service.node.clone();
-    Route::new(path, service, Destination { server, has_all_paths: path == "/", node })
-        .serve(None, forward)
+    let mut route =
+        Route::new(path, service, Destination { server, has_all_paths: path == "/", node });
+    route.inner = (server == Server::Asgi).then(Default::default);
+    route.serve(None, forward)
 }
 
 async fn forward(
@@ -227,7 +229,7 @@ fn stream(route: &Route<ProxyMsg, Destination>, head: Response, mut pieces: Piec
     let is_plain = ![header::CONTENT_ENCODING, header::CONTENT_LENGTH]
         .iter()
         .any(|it| headers.contains_key(it));
-    let mut relay = route.relay();
+    let mut relay = route.relay_of(headers.get(INNER_ROUTE));
     match route.state.server {
         Server::Model => relay = relay.limit_generation(route.balancer.policy().timeout),
         Server::Application | Server::Asgi if has_events => {
