@@ -6,6 +6,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use http_body_util::BodyExt;
 use tracing::Span;
+use tracing::field::Empty;
 
 /// The standard asks to pass on at least this much of a `tracestate`. A longer one is dropped.
 const STATE_BYTES_MAX: usize = 512;
@@ -18,7 +19,8 @@ pub(crate) fn span<B>(request: &Request<B>, begins_traces: bool) -> Span {
     }
     let (tracestate, path) = (state(request.headers()), request.uri().path());
     tracing::info_span!(
-        target: "mobula::http", parent: None, "request", traceparent, tracestate, path, otel.kind = "server"
+        target: "mobula::http", parent: None, "request", traceparent, tracestate, path, otel.kind = "server",
+        http.request.method = request.method().as_str(), http.response.status_code = Empty
     )
 }
 
@@ -27,6 +29,7 @@ pub(crate) fn until_end(response: Response, span: Span) -> Response {
     if span.is_disabled() {
         return response;
     }
+    span.record("http.response.status_code", response.status().as_u16());
     // Unlike the other adapters, this one keeps the length of the body.
     let hold_span = move |error| span.in_scope(|| error);
     response.map(|body| Body::new(body.map_err(hold_span)))

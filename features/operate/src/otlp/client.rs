@@ -1,9 +1,10 @@
 //! Sends spans to a collector. It blocks, and runs on a thread of its own.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use hyper::{Request, Uri, header};
+use hyper::{HeaderMap, Request, Uri, header};
 use mobula_actors::ExponentialBackoff;
 use mobula_node::NodeConfig;
 use serde_json::Value;
@@ -11,7 +12,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::queue::Queue;
-use super::span::{self, Fields};
+use super::{span, variables};
 use crate::error::{Context, Result};
 use crate::https::HttpClient;
 
@@ -26,7 +27,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct Client {
     http: HttpClient,
     url: Uri,
-    resource: Fields,
+    headers: HeaderMap,
+    resource: BTreeMap<String, String>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -37,12 +39,10 @@ enum Failure {
 }
 
 impl Client {
-    pub(super) fn new(endpoint: &str, resource: Fields) -> Result<Self> {
-        let url = format!("{}{PATH}", endpoint.trim_end_matches('/').trim_end_matches(PATH));
+    pub(super) fn new(endpoint: &str, resource: BTreeMap<String, String>) -> Result<Self> {
+        let (url, headers) = (url_of(endpoint), variables::headers(endpoint));
         let invalid = format!("the OTLP endpoint {endpoint:?} cannot be used");
-        // What is no URL is refused with the form that is expected.
-        let url: Uri = url.parse().unwrap_or_default();
-        Ok(Self { http: HttpClient::new(&url, roots).context(invalid)?, url, resource })
+        Ok(Self { http: HttpClient::new(&url, roots).context(invalid)?, url, headers, resource })
     }
 
     /// Exports periodically, and a last time when the sender of `stop` is dropped.
@@ -84,6 +84,7 @@ impl Client {
     fn post(&self, body: &str) -> Result<(), Failure> {
         let failed = |error: &dyn ToString| Failure::Transient(error.to_string(), Duration::ZERO);
         let head = Request::post(self.url.path()).header(header::CONTENT_TYPE, "application/json");
+        let head = self.headers.iter().fold(head, |head, (name, value)| head.header(name, value));
         // The last export must not depend on the runtime of a node that is stopping.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| failed(&error))?;
@@ -93,6 +94,12 @@ impl Client {
         let retry_after = head.headers.get("retry-after").and_then(|value| value.to_str().ok());
         judge(head.status.as_u16(), retry_after, &body)
     }
+}
+
+/// What is no URL becomes an empty one, which is refused with the form that is expected.
+pub(super) fn url_of(endpoint: &str) -> Uri {
+    let url = format!("{}{PATH}", endpoint.trim_end_matches('/').trim_end_matches(PATH));
+    url.parse().unwrap_or_default()
 }
 
 /// The authorities of the file that OpenTelemetry's variable names, or else those of the system.

@@ -12,8 +12,13 @@ pub(super) struct SpanContext {
 impl SpanContext {
     /// Begins a trace, which is sampled with the probability `ratio`.
     pub(super) fn root(ratio: f64) -> Self {
-        let sampled = fastrand::f64() < ratio;
-        Self { trace_id: fastrand::u128(1..), span_id: fastrand::u64(1..), sampled }
+        let (trace_id, span_id) = (fastrand::u128(1..), fastrand::u64(1..));
+        Self { trace_id, span_id, sampled: false }.sampled_with(ratio)
+    }
+
+    /// The random end of the id decides, so that all processes with one ratio export the same traces.
+    pub(super) fn sampled_with(self, ratio: f64) -> Self {
+        Self { sampled: f64::from(self.trace_id as u32) < ratio * 2_f64.powi(32), ..self }
     }
 
     pub(super) fn parse(traceparent: &str) -> Option<Self> {

@@ -13,6 +13,7 @@ use tracing_subscriber::registry::{LookupSpan, SpanRef};
 use super::context::SpanContext;
 use super::queue::Queue;
 use super::span::{Fields, Parent, SpanData};
+use super::variables::Sampler;
 
 const EVENTS_MAX: usize = 32;
 const LINKS_MAX: usize = 128;
@@ -23,16 +24,19 @@ const LINKS_MAX: usize = 128;
 /// passes on its field `tracestate`.
 pub struct OtlpLayer {
     pub(super) queue: Arc<Queue>,
-    pub(super) sample_ratio: f64,
+    pub(super) sampler: Sampler,
 }
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for OtlpLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, ctx: Context<'_, S>) {
         let Some(span) = ctx.span(id) else { return };
-        let mut data = SpanData::new(span.name(), SpanContext::root(self.sample_ratio));
+        let mut data = SpanData::new(span.name(), SpanContext::root(self.sampler.ratio));
         attributes.record(&mut data.fields);
         if let Some(parent) = data.remote_parent().or_else(|| context_of(span.parent())) {
             data.set_parent(parent);
+        }
+        if !self.sampler.follows_parent {
+            data.context = data.context.sampled_with(self.sampler.ratio);
         }
         span.extensions_mut().replace(data);
     }

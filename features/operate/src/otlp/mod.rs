@@ -5,7 +5,9 @@ mod context;
 mod layer;
 mod queue;
 mod span;
+mod variables;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
@@ -21,7 +23,7 @@ use tokio::sync::oneshot;
 use client::Client;
 pub use layer::{OtlpLayer, traceparent, tracestate};
 use queue::Queue;
-use span::Fields;
+use variables::Sampler;
 
 /// A service that exports `tracing` spans to an OpenTelemetry collector, and makes the messages of
 /// its node carry their trace to other nodes.
@@ -41,7 +43,7 @@ use span::Fields;
 /// ```
 pub struct OtlpExporter {
     endpoint: String,
-    service_name: String,
+    service_name: Option<String>,
     queue: Arc<Queue>,
     thread: Mutex<Option<ExportThread>>,
 }
@@ -62,11 +64,11 @@ impl OtlpExporter {
     /// the node stops. It trusts the authorities in the file `OTEL_EXPORTER_OTLP_CERTIFICATE`, or else
     /// those of the system. With an
     /// invalid endpoint the node does not start; a collector that is down causes only a warning.
+    /// `OTEL_EXPORTER_OTLP_HEADERS` and `OTEL_RESOURCE_ATTRIBUTES` apply.
     pub fn new(endpoint: impl Into<String>) -> Self {
-        let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
         Self {
             endpoint: endpoint.into(),
-            service_name: program.file_name().unwrap_or_default().display().to_string(),
+            service_name: None,
             queue: Arc::default(),
             thread: Mutex::default(),
         }
@@ -75,20 +77,30 @@ impl OtlpExporter {
     /// Sets the attribute `service.name`. The default is the file name of the program.
     #[must_use]
     pub fn service_name(self, name: impl Into<String>) -> Self {
-        Self { service_name: name.into(), ..self }
+        Self { service_name: Some(name.into()), ..self }
     }
 
     /// Returns the layer that records spans. Of the traces that begin in this process, it samples
     /// the share `sample_ratio`, from 0 to 1. For other traces it follows the sender's decision.
+    /// With the share 1, `OTEL_TRACES_SAMPLER` decides if it is set.
     #[must_use]
     pub fn layer(&self, sample_ratio: f64) -> OtlpLayer {
-        OtlpLayer { queue: self.queue.clone(), sample_ratio }
+        let given = Sampler { ratio: sample_ratio, follows_parent: true };
+        let sampler = Sampler::standard().filter(|_| sample_ratio >= 1.0).unwrap_or(given);
+        OtlpLayer { queue: self.queue.clone(), sampler }
     }
 
-    fn resource(&self, node: &Node) -> Fields {
-        let name = node.members().first().map(Member::name);
-        let instance = ("service.instance.id", name.unwrap_or_default());
-        Fields([("service.name", self.service_name.clone()), instance].into())
+    fn resource(&self, node: &Node) -> BTreeMap<String, String> {
+        let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+        let program = program.file_name().unwrap_or_default().display().to_string();
+        let name = node.members().first().map(Member::name).unwrap_or_default();
+        let mut resource = BTreeMap::from([
+            ("service.name".into(), program),
+            ("service.instance.id".into(), name),
+        ]);
+        resource.extend(variables::resource_attributes());
+        resource.extend(self.service_name.clone().map(|name| ("service.name".into(), name)));
+        resource
     }
 }
 
@@ -106,6 +118,8 @@ impl Extension for OtlpExporter {
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
         let Some(node) = node.upgrade() else { return Ok(()) };
+        // When the layer was made, there was no log yet for a warning about the sampler.
+        Sampler::standard();
         let (client, queue) =
             (Client::new(&self.endpoint, self.resource(&node))?, self.queue.clone());
         let (stop, stop_requested) = mpsc::channel();

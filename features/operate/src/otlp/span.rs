@@ -12,6 +12,8 @@ use super::context::SpanContext;
 use crate::text;
 
 const VALUE_BYTES_MAX: usize = 1_000;
+/// The field of `support/http/src/trace.rs`, which is the only one that OpenTelemetry wants as a number.
+const HTTP_STATUS: &str = "http.response.status_code";
 const SPAN_KIND_INTERNAL: u8 = 1;
 const SPAN_KIND_SERVER: u8 = 2;
 const STATUS_CODE_ERROR: u8 = 2;
@@ -37,10 +39,10 @@ pub(super) struct SpanData {
 pub(super) struct Fields(pub(super) BTreeMap<&'static str, String>);
 
 /// Returns the body of an export request.
-pub(super) fn request(resource: &Fields, spans: &[SpanData]) -> String {
+pub(super) fn request(resource: &BTreeMap<String, String>, spans: &[SpanData]) -> String {
     let spans: Value = spans.iter().map(SpanData::encode).collect();
     let scope = json!({ "scope": { "name": "mobula" }, "spans": spans });
-    let resource = json!({ "attributes": resource.encode() });
+    let resource = json!({ "attributes": Value::from_iter(resource.iter().map(|(key, text)| attribute(key, text))) });
     json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [scope] }] }).to_string()
 }
 
@@ -94,7 +96,8 @@ impl SpanData {
         if let Some(state) = &self.state {
             span["traceState"] = (**state).into();
         }
-        if self.has_error {
+        let status = self.fields.0.get(HTTP_STATUS).filter(|_| is_server);
+        if self.has_error || status.is_some_and(|status| status.starts_with('5')) {
             span["status"] = json!({ "code": STATUS_CODE_ERROR });
         }
         span
@@ -103,8 +106,7 @@ impl SpanData {
 
 impl Fields {
     fn encode(&self) -> Value {
-        let attribute = |(key, text)| json!({ "key": key, "value": { "stringValue": text } });
-        self.0.iter().map(attribute).collect()
+        self.0.iter().map(|(key, text)| attribute(key, text)).collect()
     }
 }
 
@@ -116,6 +118,12 @@ impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         self.record_str(field, &format!("{value:?}"));
     }
+}
+
+fn attribute(key: &str, text: &str) -> Value {
+    let is_number = key == HTTP_STATUS && text.parse::<u16>().is_ok();
+    let kind = if is_number { "intValue" } else { "stringValue" };
+    json!({ "key": key, "value": { kind: text } })
 }
 
 fn encode_ids(SpanContext { trace_id, span_id, .. }: &SpanContext) -> Value {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use axum::body::Body;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::{StreamExt, stream};
@@ -23,19 +23,20 @@ use tracing_subscriber::prelude::*;
 
 use crate::support::{Cluster, eventually};
 
-/// Spans, each with the resource that has sent it.
+/// Spans, each with the resource that has sent it and its header `X-Tenant`.
 type Spans = Arc<Mutex<Vec<(String, Value)>>>;
 
 /// Starts a collector that refuses its first request.
 async fn collector(listener: Listener, spans: Spans) -> Server {
     let is_ready = Arc::new(AtomicBool::new(false));
-    let collect = move |Json(request): Json<Value>| async move {
+    let collect = move |headers: HeaderMap, Json(request): Json<Value>| async move {
         if !is_ready.swap(true, Ordering::SeqCst) {
             return StatusCode::SERVICE_UNAVAILABLE;
         }
         let sent = &request["resourceSpans"][0];
         let list = sent["scopeSpans"][0]["spans"].as_array().unwrap();
-        spans.lock().extend(list.iter().map(|span| (sent["resource"].to_string(), span.clone())));
+        let sender = format!("{} {:?}", sent["resource"], headers.get("x-tenant"));
+        spans.lock().extend(list.iter().map(|span| (sender.clone(), span.clone())));
         StatusCode::OK
     };
     listener.start(Router::new().route("/v1/traces", post(collect))).await.unwrap()
@@ -55,7 +56,13 @@ async fn a_request_through_five_actors_on_three_nodes_is_one_trace_over_tls() {
     let server =
         collector(Listener::new("127.0.0.1:0").tls(&certificate, key), spans.clone()).await;
     let trusted = ("OTEL_EXPORTER_OTLP_CERTIFICATE", certificate.to_str().unwrap());
-    let cluster = Cluster::run_with("3", &["relay"], &[("MOBULA_OTLP", &server.url()), trusted]);
+    let headers = ("OTEL_EXPORTER_OTLP_HEADERS", "x-other=1, X-Tenant=a%20b");
+    let resource = ("OTEL_RESOURCE_ATTRIBUTES", "service.name=till,team=a%2Cb");
+    let cluster = Cluster::run_with(
+        "3",
+        &["relay"],
+        &[("MOBULA_OTLP", &server.url()), trusted, headers, resource],
+    );
     eventually("request receive Relay receive Relay Relay receive Relay receive Relay.", || {
         let spans = spans.lock();
         let child_of = |id: &Value| spans.iter().find(|(_, span)| span["parentSpanId"] == *id);
@@ -67,6 +74,11 @@ async fn a_request_through_five_actors_on_three_nodes_is_one_trace_over_tls() {
     let spans = spans.lock();
     assert!(spans.iter().all(|(_, span)| span["traceId"] == spans[0].1["traceId"]));
     assert_eq!(spans.iter().map(|(node, _)| node).collect::<BTreeSet<_>>().len(), 3);
+    let sender = &spans[0].0;
+    assert!(
+        [r#""till""#, r#""a,b""#, r#"Some("a b")"#].iter().all(|it| sender.contains(it)),
+        "{sender}"
+    );
     let (_, failed) = spans.iter().find(|(_, span)| span["status"]["code"] == 2).unwrap();
     assert_eq!(failed["events"][0]["name"], "the end of the chain");
 }
@@ -84,7 +96,7 @@ async fn a_request_begins_or_continues_a_trace_and_its_span_lasts_as_long_as_its
         let state = tracing::info_span!("inner").in_scope(tracestate).unwrap_or_default();
         let end = async { SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos().to_string() };
         let parts = stream::iter([state + "|"]).chain(stream::once(end));
-        Body::from_stream(parts.map(Ok::<_, Infallible>))
+        (StatusCode::BAD_GATEWAY, Body::from_stream(parts.map(Ok::<_, Infallible>)))
     };
     let routes = Http::new().merge(Router::new().route("/{name}", get(answer)));
     let server = routes.listen("0").on(&node).start().await.unwrap();
@@ -108,7 +120,37 @@ async fn a_request_begins_or_continues_a_trace_and_its_span_lasts_as_long_as_its
         assert_eq!((passed_on, span["traceState"].as_str().unwrap_or_default()), (state, state));
         assert_eq!(span["traceId"] == format!("{:032}", 7), path == "/old");
         assert!(span["kind"] == 2 && span["endTimeUnixNano"].as_str().unwrap() >= end, "{span}");
+        let attributes = span["attributes"].to_string();
+        assert!(
+            attributes.contains(r#""GET""#) && attributes.contains(r#""intValue":"502""#),
+            "{span}"
+        );
+        assert_eq!(span["status"]["code"], 2);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_standard_sampler_can_turn_traces_off() {
+    let spans = Spans::default();
+    let server = collector(Listener::new("127.0.0.1:0"), spans.clone()).await;
+    let url = server.url();
+    let run = |sampler, attributes| {
+        let variables = [
+            ("OTEL_EXPORTER_OTLP_ENDPOINT", &*url),
+            ("OTEL_TRACES_SAMPLER", sampler),
+            ("OTEL_RESOURCE_ATTRIBUTES", attributes),
+        ];
+        Cluster::run_with("3", &["relay"], &variables)
+    };
+    let mut off = run("always_off", "sampler=off");
+    off.launcher.expect("the end of the chain");
+    let _on = run("parentbased_traceidratio", "sampler=on");
+    let senders = || spans.lock().iter().map(|(sender, _)| sender.clone()).collect::<String>();
+    eventually(r#""on""#, senders);
+    // A node exports what is left as it stops.
+    off.launcher.signal(rustix::process::Signal::TERM);
+    off.launcher.finish(0);
+    assert!(!senders().contains(r#""off""#));
 }
 
 #[tokio::test]
