@@ -7,6 +7,7 @@ const DETAILED_NODES_MAX = 12;
 const TIME = new Intl.DateTimeFormat(undefined, {
   month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23",
 });
+const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 
 export function render(section) {
   return { verdict, charts, nodes, facts, flame, timeline, table, text }[section.type](section);
@@ -33,22 +34,26 @@ function verdict({ tone, headline, details }) {
 }
 
 function charts(section) {
-  return element("section", { class: "charts" }, section.charts.map(chart));
+  return element("section", {},
+    element("div", { class: "heading" }, element("h2", {}, section.title)),
+    element("div", { class: "charts" }, section.charts.map(chart)));
 }
 
-function chart({ title, value, peak, points }) {
+function chart({ title, value, note, peak, points }) {
   const start = points.at(0)?.[0] ?? 0;
   const seconds = Math.max((points.at(-1)?.[0] ?? 0) - start, 1);
   const top = Math.max(1, ...points.map(([, y]) => y));
-  const line = points.map(([x, y]) => `${((x - start) / seconds) * 100},${39 - (y / top) * 35}`).join(" ");
-  const period = seconds < 90 ? `${seconds} s` : `${Math.round(seconds / 60)} min`;
+  const line = points.map(([x, y]) => `${((x - start) / seconds) * 100},${40 - (y / top) * 40}`).join(" ");
+  const axis = (name, labels) => element("div", { class: `axis ${name}` }, labels.map((it) => element("small", {}, it)));
+  const times = points.length > 1 ? [start, start + seconds].map((time) => CLOCK.format(time * 1000)) : [];
   return element("article", { class: "card chart" },
-    element("h2", {}, title),
-    element("strong", {}, value),
-    element("small", {}, `Peak ${peak} in ${period}`),
+    element("h3", {}, title),
+    element("p", {}, element("strong", {}, value), element("small", {}, ` ${note}`)),
+    axis("y", [points.some(([, y]) => y > 0) ? peak : "", "0"]),
     element("svg", { viewBox: "0 0 100 40", preserveAspectRatio: "none", "aria-hidden": "true" },
       points.length > 1 && element("polygon", { points: `0,40 ${line} 100,40` }),
-      element("polyline", { points: line })));
+      element("polyline", { points: line })),
+    axis("x", times));
 }
 
 function nodes({ nodes: all }) {

@@ -92,6 +92,26 @@ groups:
           severity: warning
         annotations:
           summary: "Replicas of service {{ $labels.service }} have failed in the last 10 minutes"
+      - alert: MobulaRolloutStopped
+        expr: min by (job, service) (mobula_serve_rollout_pause_seconds) > 900
+        labels:
+          severity: warning
+        annotations:
+          summary: "The nodes have different releases of service {{ $labels.service }}, and none has been replaced for 15 minutes"
+      - alert: MobulaNodeMissing
+        expr: max by (job) (mobula_members_missing_seconds) > 900
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node has not come back for 15 minutes, so a rollout may have stopped there; `mobula top` names it"
+      # A node that cannot tell reports NaN, which makes the sum NaN too.
+      - alert: MobulaDeclaredActorAbsent
+        expr: sum by (job, actor) (mobula_declared_actor_running{actor!=""}) == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The declared actor {{ $labels.actor }} runs on no node; see `mobula why {{ $labels.actor }}`"
       - alert: MobulaNodeDied
         expr: sum by (job) (increase(mobula_members_died_total[10m])) > 0
         labels:

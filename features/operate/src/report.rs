@@ -17,6 +17,8 @@ pub(crate) const PROFILE_DURATION: Duration = Duration::from_secs(5);
 pub(crate) const EVERY_ACTOR: &str = "*";
 /// The state of a child whose tree no longer exists.
 pub(crate) const TREE_ENDED: &str = "ended";
+/// The title of the table in which a node says which of its declared actors run on it.
+pub(crate) const DECLARED_ACTORS: &str = "Declared actors";
 
 /// Each variant names the type of its answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -68,6 +70,12 @@ pub(crate) struct Problem {
     pub(crate) warning: String,
     /// When it happened; `None` for a condition that lasts.
     pub(crate) time: Option<SystemTime>,
+}
+
+/// Returns the actors that a node with these labels declares, each with the label that it demands; see
+/// `command/declared/actor.rs`.
+pub(crate) fn declared_actors(labels: &[String]) -> impl Iterator<Item = (&str, &str)> {
+    labels.iter().filter_map(|label| Some((label.strip_prefix("runs=")?, label.as_str())))
 }
 
 /// Whether a table has text of many lines, which only the page behind a row shows.

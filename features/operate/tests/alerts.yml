@@ -204,3 +204,40 @@ tests:
         values: 3x19 stale 3x20
     alert_rule_test:
       - {alertname: MobulaDeadLetters, eval_time: 30m}
+  - interval: 1m
+    input_series:
+      - series: 'mobula_serve_rollout_pause_seconds{job="shop", instance="a", service="api"}'
+        values: 0x14 0+60x18 0x5
+      - series: 'mobula_members_missing_seconds{job="shop", instance="a"}'
+        values: 0x14 0+60x18 0x5
+      - series: 'mobula_declared_actor_running{job="shop", instance="a", actor="stock"}'
+        values: 1x14 0x18 1x5
+      - series: 'mobula_declared_actor_running{job="shop", instance="b", actor="stock"}'
+        values: 0x40
+      - series: 'mobula_declared_actor_running{job="shop", instance="c"}'
+        values: 0x40
+    alert_rule_test:
+      - {alertname: MobulaRolloutStopped, eval_time: 25m}
+      - alertname: MobulaRolloutStopped
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: warning, service: api}
+            exp_annotations:
+              summary: "The nodes have different releases of service api, and none has been replaced for 15 minutes"
+      - {alertname: MobulaRolloutStopped, eval_time: 35m}
+      - {alertname: MobulaNodeMissing, eval_time: 25m}
+      - alertname: MobulaNodeMissing
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: warning}
+            exp_annotations:
+              summary: "A node has not come back for 15 minutes, so a rollout may have stopped there; `mobula top` names it"
+      - {alertname: MobulaNodeMissing, eval_time: 35m}
+      - {alertname: MobulaDeclaredActorAbsent, eval_time: 14m}
+      - alertname: MobulaDeclaredActorAbsent
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: critical, actor: stock}
+            exp_annotations:
+              summary: "The declared actor stock runs on no node; see `mobula why stock`"
+      - {alertname: MobulaDeclaredActorAbsent, eval_time: 35m}

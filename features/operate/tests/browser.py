@@ -82,6 +82,7 @@ def overview_shows_nodes_and_failures(page: Page) -> None:
     failures = page.get_by_role("table", name="Latest failures")
     expect(failures.get_by_role("row").nth(3)).to_contain_text("<h1>502 Bad Gateway</h1>")
     expect(page.locator("h1")).to_have_count(1)
+    expect(page.locator(".chart .axis.x").first).to_have_text(re.compile(r"(\d\d:\d\d:\d\d){2}"))
     screenshot(page, "overview")
 
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::observe::Gauge;
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::balance::{Balancer, STABLE};
 use crate::control::home::is_leaving;
 use crate::limits::SCALING_INTERVAL;
-use crate::tables::{Snapshot, not_running, overview};
+use crate::tables::{Snapshot, not_running, overview, rollouts};
 
 /// An optional part of a node: `Node::builder().with(Serving::default())`.
 ///
@@ -26,7 +26,7 @@ use crate::tables::{Snapshot, not_running, overview};
 pub struct Serving {
     node: OnceLock<WeakNode>,
     /// A function returns `None` once its service has ended.
-    services: Mutex<Vec<Box<dyn Fn() -> Option<Snapshot> + Send>>>,
+    services: Mutex<Vec<Box<Describe>>>,
     /// The actors of this node whose end a drain waits for, with the other node that supervises each.
     movable: Mutex<BTreeMap<ActorId, Option<NodeId>>>,
     /// Why services that this node has declared do not run.
@@ -34,6 +34,8 @@ pub struct Serving {
     /// The services that the metrics last showed as down.
     down: Mutex<BTreeSet<String>>,
 }
+
+type Describe = dyn Fn(&[Member]) -> Option<Snapshot> + Send;
 
 /// Another name for [`Serving`].
 pub type ServiceTable = Serving;
@@ -48,12 +50,12 @@ impl Serving {
     pub(crate) fn add<M: Send + 'static>(node: &Node, balancer: &Arc<Balancer<M>>) {
         let Some(serving) = node.extension::<Self>() else { return };
         let weak = Arc::downgrade(balancer);
-        let status = move || {
+        let status = move |members: &[Member]| {
             let balancer = weak.upgrade()?;
-            balancer.pools[STABLE].is_open().then(|| Snapshot::of(&balancer))
+            balancer.pools[STABLE].is_open().then(|| Snapshot::of(&balancer, members))
         };
         let mut services = serving.services.lock();
-        services.retain(|status| status().is_some());
+        services.retain(|status| status(&[]).is_some());
         services.push(Box::new(status));
     }
 
@@ -74,13 +76,17 @@ impl Serving {
     }
 
     fn snapshots(&self) -> Vec<Snapshot> {
-        self.services.lock().iter().filter_map(|snapshot| snapshot()).collect()
+        let members = self.members();
+        self.services.lock().iter().filter_map(|snapshot| snapshot(&members)).collect()
+    }
+
+    fn members(&self) -> Vec<Member> {
+        self.node.get().and_then(WeakNode::upgrade).map(|node| node.members()).unwrap_or_default()
     }
 
     /// Whether any member stays. If the whole cluster stops, nothing will be replaced.
     fn has_successor(&self) -> bool {
-        let members = self.node.get().and_then(WeakNode::upgrade).map(|node| node.members());
-        members.iter().flatten().any(Member::stays)
+        self.members().iter().any(Member::stays)
     }
 
     /// Forgets the actors that have ended, and returns how many remain.
@@ -131,13 +137,20 @@ impl mobula_node::Extension for Serving {
     async fn status(&self) {}
 
     async fn tables(&self) -> Vec<StatusTable> {
-        let mut tables = vec![overview(&self.snapshots())];
+        let snapshots = self.snapshots();
+        let mut tables = vec![overview(&snapshots)];
+        tables.extend(rollouts(&snapshots, SystemTime::now()));
         tables.extend(not_running(&self.problems.lock()));
         tables
     }
 
     fn report_metrics(&self) {
         let snapshots = self.snapshots();
+        for service in &snapshots {
+            let pause = service.rollout_pause(SystemTime::now()).unwrap_or_default();
+            let labels = [("service", service.name.as_str())];
+            Gauge::of("mobula_serve_rollout_pause_seconds", &labels).set(pause.as_secs_f64());
+        }
         let mut down = BTreeSet::from_iter(self.problems.lock().keys().cloned());
         down.extend(snapshots.iter().filter(|it| !it.is_ready).map(|it| it.name.clone()));
         // A service that has been stopped is no longer down.

@@ -4,11 +4,15 @@ import json
 import os
 import re
 import signal
+import sys
 from unittest import mock
 from urllib.error import HTTPError
 from urllib.parse import quote
+from urllib.request import urlopen
 
 import mobula
+from declaring import WithPods, free_port
+from served import ask
 
 from support import PATIENCE_S, Launched, TestCase, eventually, get, post
 
@@ -210,3 +214,46 @@ class Dashboard(TestCase):
                 server.kill()
         refusal = self.cluster.run("mobula", "serve", "answer.py:Answer", "--local", "--gpus=1", status=1)[1]
         self.assertRegex(refusal, "needs 1 GPU, has 0")
+
+
+class DeclaredCluster(WithPods):
+    def page(self, name):
+        with urlopen(f"http://{self.dashboard}/api/{name}") as answer:
+            return json.load(answer)["sections"]
+
+    def problems(self):
+        return [detail["text"] for detail in self.page("overview")[0]["details"]]
+
+    def columns(self, title, *names):
+        tables = [it for it in self.page("entry?name=Model") if it.get("title") == title]
+        rows = [dict(zip((c["text"] for c in it["columns"]), row)) for it in tables for row in it["rows"]]
+        return sorted(tuple(row[name]["text"] for name in names) for row in rows)
+
+    def test_replicas_and_errors_are_shown_by_release_and_an_absent_actor_is_a_problem(self):
+        def start(answer, **variables):
+            model = f"class Model:\n    def get(self):\n        return {answer}"
+            files = {"model.py": model, "stock.py": "import mobula\n@mobula.actor\nclass Stock: ..."}
+            service = f"--serve=model.py:Model --listen {ports[len(self.pods)]} --replicas 2"
+            return self.start_pod(files, service, "--actor=stock.py:Stock", **variables).ready()
+
+        self.dashboard, ports = f"127.0.0.1:{free_port()}", [self.port, free_port()]
+        old, _ = start("1", MOBULA_DASHBOARD=self.dashboard), start("1 / 0")
+        eventually(lambda: len({it for it in self.columns("Replicas", "Release") if it[0]}) == 2)
+        eventually(lambda: self.columns("Releases", "Nodes", "Replicas") == [("1", "1")] * 2)
+        eventually(lambda: self.columns("Replicas", "State") == [("ready",)] * 2)
+        releases = dict(self.columns("Replicas", "Node", "Release"))
+        statuses = {port: [] for port in ports}
+        for port, seen in statuses.items():
+            while {200, 500} - set(seen):
+                seen.append(ask(f"http://127.0.0.1:{port}", "/get", {}).status)
+        good, bad = (str(sum(it.count(status) for it in statuses.values())) for status in (200, 500))
+        expected = [(releases["node-0"], good, "0"), (releases["node-1"], bad, bad)]
+        self.assertEqual(self.columns("Releases", "Release", "Requests", "Errors"), sorted(expected))
+        errors = f'mobula_serve_release_errors_total{{service="Model",release="{releases["node-1"]}"}}'
+        eventually(lambda: f"{errors} {statuses[self.port].count(500)}\n" in old.get("/metrics"))
+        self.assertEqual(self.columns("Rollouts", "State"), [("under way",)])
+
+        absent = "The declared actor Stock runs on no node"
+        self.assertNotIn(absent, self.problems())
+        self.run_in(old, sys.executable, "-c", "import mobula; mobula.kill(mobula.lookup('Stock'))")
+        eventually(lambda: absent in self.problems()[:1])

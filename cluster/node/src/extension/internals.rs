@@ -88,6 +88,12 @@ pub fn describe_exit(node: &WeakNode, exit: &Exit) -> String {
     described.unwrap_or_else(|| exit.to_string())
 }
 
+/// Returns how many of the actors that are running on a node have demanded this label.
+#[must_use]
+pub fn running_with_label(node: &Node, label: &str) -> usize {
+    node.cluster().map_or(0, |cluster| cluster.hosting.running_with_label(label))
+}
+
 /// Gives a running node a further label.
 pub fn add_label(node: &Node, label: String) {
     node.cluster().into_iter().for_each(|cluster| cluster.hosting.add_label(label.clone()));

@@ -28,8 +28,8 @@ pub use self::internals::{
     ENDED_FOR_MEMORY, REFUSED_FOR_MEMORY, add_label, args_for_all, carrier, code_right, could_hold,
     describe_exit, engine, exempt_from_size_limit, fenced, gone, has_died, has_own_right,
     has_sure_majority, hold_room, hosted, is_of_previous_release, joined, lacks_right, lend_cores,
-    node_of, prepare, reaches_majority, ready_when, reclaim_cores, set_authority, started,
-    trees_of,
+    node_of, prepare, reaches_majority, ready_when, reclaim_cores, running_with_label,
+    set_authority, started, trees_of,
 };
 pub(crate) use self::running::Extensions;
 #[doc(hidden)]

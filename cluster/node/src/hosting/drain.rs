@@ -181,6 +181,13 @@ impl Hosting {
         self.drain_deadline.lock().and_then(|end| end.checked_duration_since(Instant::now()))
     }
 
+    pub(crate) fn running_with_label(&self, label: &str) -> usize {
+        let (running, books) = (self.running(), self.books());
+        let started = running.iter().filter(|(_, run)| run.control.is_some());
+        let demands = started.filter_map(|(actor, run)| books.ledger.demand(*actor, run.epoch));
+        demands.filter(|demand| demand.required_labels.iter().any(|it| it == label)).count()
+    }
+
     fn hosted_for_others(&self) -> usize {
         self.running().values().filter(|hosted| hosted.home != self.peers.id).count()
     }

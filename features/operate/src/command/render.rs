@@ -56,9 +56,9 @@ fn section(section: &Section) -> Vec<String> {
             let details = details.iter().map(|detail| format!("  {}", detail.text));
             [headline.clone()].into_iter().chain(details).collect()
         }
-        Section::Charts { charts } => {
+        Section::Charts { title, charts } => {
             let figures = charts.iter().map(|chart| format!("{}: {}", chart.title, chart.value));
-            vec![figures.collect::<Vec<_>>().join("   ")]
+            vec![title.clone(), format!("  {}", figures.collect::<Vec<_>>().join("   "))]
         }
         Section::Nodes { nodes } => {
             let columns = ["Node", "State", "CPU used/reserved/total", "Memory", "Activity"];

@@ -32,8 +32,8 @@ pub(crate) async fn page(survey: &Survey<'_>, params: &Params, name: &str) -> Op
     let charts = traffic::take_charts(&mut details);
     let errors =
         if charts.is_empty() { Vec::new() } else { logs::latest_errors(survey, name).await };
-    all.extend(charts);
     all.extend(sections(survey, details));
+    all.extend(charts);
     all.extend(timeline);
     all.extend(errors);
     all.extend(log);

@@ -4,10 +4,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mobula_actors::id::NodeId;
-use mobula_node::TreeLine;
+use mobula_node::{StatusTable, StatusValue, TreeLine};
 
 use super::model::{Cell, Section, Tone};
-use crate::report::{Departure, HISTORY, Problem, Query, Summary, Topic, now_us};
+use crate::report::{
+    DECLARED_ACTORS, Departure, HISTORY, Problem, Query, ROWS_MAX, Summary, Topic, declared_actors,
+    now_us, row_name,
+};
 use crate::source::Survey;
 use crate::text::{kind, path, plural, total, type_name};
 
@@ -15,9 +18,11 @@ use crate::text::{kind, path, plural, total, type_name};
 const LISTED_MAX: usize = 6;
 
 pub(super) async fn verdict(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]) -> Section {
-    let mut details = node_problems(survey, summaries);
-    details.extend(service_problems(survey).await);
-    details.extend(actor_problems(summaries));
+    let (mut details, past) = node_problems(survey, summaries);
+    let ((lasting, failed), absent) = tokio::join!(service_problems(survey), absent_actors(survey));
+    details.extend([absent, lasting, actor_problems(summaries)].concat());
+    // What is over comes last.
+    details.extend(failed.into_iter().chain(past).chain(recent_failures(summaries)));
     let tone = details.iter().filter_map(|detail| detail.tone).max().unwrap_or(Tone::Good);
     let headline = match details.len() {
         0 => "The cluster is healthy".into(),
@@ -43,7 +48,8 @@ pub(super) fn departures(summaries: &[(NodeId, Summary)]) -> Vec<&Departure> {
     departures
 }
 
-fn node_problems(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]) -> Vec<Cell> {
+/// Returns the present problems, and those that have healed.
+fn node_problems(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]) -> (Vec<Cell>, Vec<Cell>) {
     let problem = |name: &str, what| {
         Cell::new(format!("Node {name} {what}")).link("node", "node", name).tone(Tone::Bad)
     };
@@ -52,16 +58,14 @@ fn node_problems(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]) -> Vec<Ce
     let deaths = departures.iter().filter(|node| !node.graceful && node.unix_us > since_us);
     let silent = survey.silent().into_iter().map(|name| problem(&name, "does not answer"));
     let is_back = |name: &str| survey.nodes.iter().any(|node| survey.name(node.node) == name);
-    let death = |Departure { name, .. }: &Departure| match is_back(name) {
-        true => problem(name, "has died, and runs again").tone(Tone::Warning),
-        false => problem(name, "has died"),
-    };
-    silent.chain(deaths.map(|node| death(node))).collect()
+    let (back, dead): (Vec<_>, Vec<_>) = deaths.map(|node| &node.name).partition(|it| is_back(it));
+    let healed = back.iter().map(|it| problem(it, "has died, and runs again").tone(Tone::Warning));
+    (silent.chain(dead.iter().map(|name| problem(name, "has died"))).collect(), healed.collect())
 }
 
-/// Returns one problem for each name that a table of an extension has with a warning: first those that
-/// last, and then the latest.
-async fn service_problems(survey: &Survey<'_>) -> Vec<Cell> {
+/// Returns one problem for each name that a table of an extension has with a warning: those that last,
+/// and those that have happened, the latest first.
+async fn service_problems(survey: &Survey<'_>) -> (Vec<Cell>, Vec<Cell>) {
     let mut reported = survey.rows::<Problem>(Query::Problems).await;
     reported.sort_by_key(|(_, problem)| problem.time.map(Reverse));
     let mut seen = BTreeSet::new();
@@ -75,17 +79,45 @@ async fn service_problems(survey: &Survey<'_>) -> Vec<Cell> {
             None => Cell::new(format!("{table}: {warning}")).link_page(Topic::of(&table).page()),
         }
     };
-    unique.map(|problem| describe(problem).tone(Tone::Warning)).collect()
+    let cells =
+        |all: Vec<_>| Vec::from_iter(all.into_iter().map(|it| describe(it).tone(Tone::Warning)));
+    let (lasting, failed) = unique.partition(|problem| problem.time.is_none());
+    (cells(lasting), cells(failed))
+}
+
+/// An actor is absent if each node that declares it says that it does not run there.
+async fn absent_actors(survey: &Survey<'_>) -> Vec<Cell> {
+    let mut declarers: BTreeMap<&str, usize> = BTreeMap::new();
+    for (name, _) in survey.nodes.iter().flat_map(|node| declared_actors(&node.labels)) {
+        *declarers.entry(name).or_default() += 1;
+    }
+    if declarers.is_empty() {
+        return Vec::new();
+    }
+    let query =
+        Query::Tables { topic: Some(Topic::Services), search: String::new(), limit: ROWS_MAX };
+    let tables = survey.rows::<StatusTable>(query).await;
+    let rows =
+        tables.iter().filter(|(_, it)| it.title == DECLARED_ACTORS).flat_map(|(_, it)| &it.rows);
+    let idle = Vec::from_iter(
+        rows.filter(|row| row.contains(&StatusValue::Count(0))).filter_map(|row| row_name(row)),
+    );
+    declarers.retain(|name, nodes| idle.iter().filter(|it| *it == name).count() == *nodes);
+    let problem = |name| {
+        Cell::actor(format!("The declared actor {name} runs on no node"), name).tone(Tone::Bad)
+    };
+    declarers.into_keys().map(problem).collect()
+}
+
+fn recent_failures(summaries: &[(NodeId, Summary)]) -> Option<Cell> {
+    let failures = total(summaries.iter().map(|(_, node)| node.recent_failures));
+    let text = format!("{} in the last ten minutes", plural(failures, "actor failure"));
+    (failures > 0).then(|| Cell::new(text).link_page("failures").tone(Tone::Warning))
 }
 
 fn actor_problems(summaries: &[(NodeId, Summary)]) -> Vec<Cell> {
     let nodes = || summaries.iter().map(|(_, summary)| summary);
     let mut problems = Vec::new();
-    let failures = total(nodes().map(|node| node.recent_failures));
-    if failures > 0 {
-        let text = format!("{} in the last ten minutes", plural(failures, "actor failure"));
-        problems.push(Cell::new(text).link_page("failures"));
-    }
     for child in nodes().flat_map(|node| &node.not_running) {
         let id = child.line.actor.map_or_else(|| child.path.clone(), |actor| actor.to_string());
         let problem = match child.line.state.as_str() {

@@ -16,7 +16,7 @@ pub(crate) struct Page {
 #[serde(tag = "type", rename_all = "lowercase")]
 pub(crate) enum Section {
     Verdict { tone: Tone, headline: String, details: Vec<Cell> },
-    Charts { charts: Vec<Chart> },
+    Charts { title: String, charts: Vec<Chart> },
     Nodes { nodes: Vec<NodeCard> },
     Facts { facts: Vec<(&'static str, Cell)> },
     Flame { bars: Vec<FlameBar> },
@@ -38,6 +38,8 @@ pub(crate) enum Tone {
 pub(crate) struct Chart {
     pub(crate) title: String,
     pub(crate) value: String,
+    /// Which time and which nodes the value is of.
+    pub(crate) note: &'static str,
     pub(crate) peak: String,
     /// Unix time in seconds, and value.
     pub(crate) points: Vec<(u64, u64)>,

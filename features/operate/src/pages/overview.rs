@@ -30,7 +30,7 @@ pub(super) async fn cluster(survey: &Survey<'_>) -> Page {
     let failures = logs::failures_table("Latest failures", &names, &failures);
     let sections = [
         health::verdict(survey, &summaries).await,
-        charts(&summaries),
+        charts("The whole cluster", &summaries),
         Section::Nodes { nodes },
         hot.link(Cell::new("All actors").link_page("actors")).or("No actor is running."),
         failures.link(Cell::new("All failures").link_page("failures")).or("No actor has failed."),
@@ -47,7 +47,12 @@ pub(super) async fn node(survey: &Survey<'_>, params: &Params) -> Page {
         let names = Names::of(survey, &hot, &[]).await;
         let hot = actors::table("Busiest actors", survey, &names, &hot).or("No actor is running.");
         let nodes = vec![card(survey, node, &summaries)];
-        sections.extend([charts(&summaries), Section::Nodes { nodes }, facts(node), hot]);
+        sections.extend([
+            charts("This node", &summaries),
+            Section::Nodes { nodes },
+            facts(node),
+            hot,
+        ]);
     } else {
         let headline = "This node is not a member of the cluster".into();
         let details = vec![Cell::new("If it has stopped or died, its last log lines are below.")];
@@ -84,7 +89,7 @@ fn hottest(summaries: &[(NodeId, Summary)]) -> Vec<(NodeId, ActorRow)> {
     actors::top(all.collect(), Order::Busy, LISTED)
 }
 
-fn charts(summaries: &[(NodeId, Summary)]) -> Section {
+fn charts(title: &str, summaries: &[(NodeId, Summary)]) -> Section {
     let chart = |title, of: fn(&Sample) -> u64, format: fn(u64) -> String| {
         let mut sums: BTreeMap<u64, u64> = BTreeMap::new();
         for sample in summaries.iter().flat_map(|(_, summary)| &summary.history) {
@@ -98,6 +103,7 @@ fn charts(summaries: &[(NodeId, Summary)]) -> Section {
         Chart {
             title: str::to_owned(title),
             value: format(now),
+            note: "now",
             peak,
             points: sums.into_iter().collect(),
         }
@@ -108,7 +114,7 @@ fn charts(summaries: &[(NodeId, Summary)]) -> Section {
         chart("CPU in use", |sample| sample.cpu_milli, text::cores),
         chart("Memory in use", |sample| sample.memory_bytes, text::bytes),
     ];
-    Section::Charts { charts }
+    Section::Charts { title: title.into(), charts }
 }
 
 fn card(survey: &Survey<'_>, node: &NodeStatus, summaries: &[(NodeId, Summary)]) -> NodeCard {

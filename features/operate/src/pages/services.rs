@@ -11,13 +11,15 @@ use crate::report::{NameFilter, Query, Topic, row_name, unix_us};
 use crate::source::Survey;
 use crate::text;
 
+const BY_NODE: &str = "A row has the requests of one node, and the replicas of the whole cluster.";
+
 /// A row, and the nodes that have reported it.
 pub(super) type Reported = (Vec<StatusValue>, Vec<NodeId>);
 
 /// Shows the tables of one topic, or all of them.
 pub(super) async fn page(survey: &Survey<'_>, params: &Params, topic: Option<Topic>) -> Page {
     let query = Query::Tables { topic, search: params.search.clone(), limit: params.limit() };
-    let sections = merged(survey, survey.rows(query).await, params.limit(), totals::of_services)
+    let sections = merged(survey, survey.rows(query).await, params.limit(), &totals::SUMMED)
         .map(|table| table.page(params.page, PAGE_ROWS).or("There is nothing to show."));
     let (mut sections, (title, hint)) = (Vec::from_iter(sections), title_and_hint(topic));
     if topic == Some(Topic::Tasks) {
@@ -36,15 +38,18 @@ pub(super) fn tables(
     survey: &Survey<'_>,
     reported: Vec<(NodeId, StatusTable)>,
 ) -> impl Iterator<Item = PageTable> {
-    merged(survey, reported, usize::MAX, |_, _, rows| rows)
+    merged(survey, reported, usize::MAX, &totals::SUMMED[1..]).map(|table| match &*table.title {
+        totals::SERVICES => table.link(Cell::new(BY_NODE).tone(Tone::Muted)),
+        _ => table,
+    })
 }
 
-/// `sum_up` gets the title, the columns and the rows of each table, and may join further rows.
+/// In the tables whose titles are among `summed`, the rows with one name are joined too.
 fn merged(
     survey: &Survey<'_>,
     reported: Vec<(NodeId, StatusTable)>,
     limit: usize,
-    sum_up: fn(&str, &[String], Vec<Reported>) -> Vec<Reported>,
+    summed: &'static [&str],
 ) -> impl Iterator<Item = PageTable> {
     // The columns of a table without rows may include details.
     let with_rows: BTreeSet<_> = reported
@@ -60,8 +65,9 @@ fn merged(
         }
     }
     tables.into_iter().rev().map(move |((title, columns), rows)| {
-        let rows = sum_up(&title, &columns, merge(rows, limit));
-        table(survey, title, columns, rows)
+        let (rows, is_summed) = (merge(rows, limit), summed.contains(&title.as_str()));
+        let rows = if is_summed { totals::sum_up(&columns, &rows) } else { rows };
+        table(survey, title, columns, rows, is_summed)
     })
 }
 
@@ -95,6 +101,7 @@ fn table(
     title: String,
     columns: Vec<String>,
     rows: Vec<Reported>,
+    is_summed: bool,
 ) -> PageTable {
     let rows = rows.into_iter().map(|(mut row, nodes)| {
         row.resize(columns.len(), "".into());
@@ -102,7 +109,7 @@ fn table(
         let name = row.iter().position(|value| Some(value) == name.as_ref());
         row.push(match nodes[..] {
             [node] => StatusValue::Node(node),
-            _ if title == totals::SERVICES => format!("{} nodes together", nodes.len()).into(),
+            _ if is_summed => format!("{} nodes together", nodes.len()).into(),
             _ => format!("each of {} nodes", nodes.len()).into(),
         });
         let mut cells: Vec<_> = row.into_iter().map(|value| cell(survey, value)).collect();

@@ -3,20 +3,27 @@
 use mobula_node::StatusValue;
 
 use super::services::Reported;
-use crate::report::row_name;
+use crate::report::{DECLARED_ACTORS, row_name};
 
-/// The title of the table whose rows are summed up.
+/// The titles of the tables whose rows are summed up.
+pub(super) const SUMMED: [&str; 3] = [SERVICES, "Releases", DECLARED_ACTORS];
+/// The first of them is not summed up on the page of one service.
 pub(super) const SERVICES: &str = "Services";
 
 /// The columns in which a node counts its own requests. Of the others, the largest value is shown.
-const COUNTED: [&str; 7] =
-    ["Open", "Waiting", "Answered", "Failed", "Refused", "Requests/s", "Errors"];
+const COUNTED: [&str; 9] = [
+    "Open",
+    "Waiting",
+    "Answered",
+    "Failed",
+    "Refused",
+    "Requests/s",
+    "Requests",
+    "Errors",
+    "Running",
+];
 
-/// Returns the rows of any other table as they are.
-pub(super) fn of_services(title: &str, columns: &[String], rows: Vec<Reported>) -> Vec<Reported> {
-    if title != SERVICES {
-        return rows;
-    }
+pub(super) fn sum_up(columns: &[String], rows: &[Reported]) -> Vec<Reported> {
     let mut totals: Vec<Reported> = Vec::new();
     for (row, node) in
         rows.iter().flat_map(|(row, nodes)| nodes.iter().map(move |node| (row, *node)))
@@ -63,11 +70,11 @@ mod tests {
         };
         let warning = StatusValue::Warning("no replica is ready".into());
         let columns = ["Service", "Replicas", "Answered", "State"].map(String::from);
-        let rows = vec![
+        let rows = [
             (row(5, "ready".into()), vec![node(1), node(2)]),
             (row(1, warning.clone()), vec![node(3)]),
         ];
         let total = (row(11, warning), vec![node(1), node(2), node(3)]);
-        assert_eq!(of_services(SERVICES, &columns, rows), [total]);
+        assert_eq!(sum_up(&columns, &rows), [total]);
     }
 }

@@ -1,4 +1,4 @@
-//! The charts of a service: the requests, the errors and the latency of its busiest routes, on all nodes together.
+//! The charts of a service: the requests, the errors and the latency of its routes, on all nodes together.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,6 +15,7 @@ use crate::text;
 const TITLE: &str = "Traffic";
 const PERIOD_S: u64 = 30;
 const ROUTES_MAX: usize = 8;
+const TOTAL_NOTE: &str = "in 10 min; each point is 30 s";
 
 /// The figures of one route in one period.
 #[derive(Clone, Copy, Default)]
@@ -48,7 +49,10 @@ pub(super) fn take_charts(details: &mut Vec<(NodeId, StatusTable)>) -> Vec<Secti
         sum.p99_us = sum.p99_us.max(p99.as_micros() as u64);
     }
     let mut routes = Vec::from_iter(routes);
-    routes.sort_by_key(|(_, periods)| Reverse(text::total(periods.values().map(|it| it.requests))));
+    routes.sort_by_key(|(_, periods)| {
+        let total = |of: fn(&Figures) -> u64| text::total(periods.values().map(of));
+        Reverse((total(|it| it.errors), total(|it| it.requests)))
+    });
     routes.iter().take(ROUTES_MAX).map(|(route, periods)| charts(route, periods)).collect()
 }
 
@@ -56,20 +60,21 @@ fn charts(route: &str, periods: &BTreeMap<u64, Figures>) -> Section {
     let now_s = now_us() / 1_000_000;
     let first_s =
         periods.keys().next().map_or(now_s, |first| *first.max(&now_s.saturating_sub(900)));
-    let chart = |title: &str, of: fn(&Figures) -> u64, value: u64, format: fn(u64) -> String| {
-        // A period without requests is not reported.
-        let times = (first_s..=now_s).step_by(PERIOD_S as usize);
-        let points = Vec::from_iter(times.map(|time| (time, periods.get(&time).map_or(0, of))));
-        let peak = format(periods.values().map(of).max().unwrap_or(0));
-        Chart { title: format!("{route}: {title}"), value: format(value), peak, points }
-    };
+    let chart =
+        |title: &str, note, of: fn(&Figures) -> u64, value: u64, format: fn(u64) -> String| {
+            // A period without requests is not reported.
+            let times = (first_s..=now_s).step_by(PERIOD_S as usize);
+            let points = Vec::from_iter(times.map(|time| (time, periods.get(&time).map_or(0, of))));
+            let peak = format(periods.values().map(of).max().unwrap_or(0));
+            Chart { title: format!("{route}: {title}"), value: format(value), note, peak, points }
+        };
     let total = |of: fn(&Figures) -> u64| text::total(periods.values().map(of));
     let latest_us = periods.values().next_back().map_or(0, |it| it.p99_us);
     let time = |micros| text::duration(Duration::from_micros(micros));
     let charts = vec![
-        chart("requests", |it| it.requests, total(|it| it.requests), text::count),
-        chart("errors", |it| it.errors, total(|it| it.errors), text::count),
-        chart("p99", |it| it.p99_us, latest_us, time),
+        chart("requests", TOTAL_NOTE, |it| it.requests, total(|it| it.requests), text::count),
+        chart("errors", TOTAL_NOTE, |it| it.errors, total(|it| it.errors), text::count),
+        chart("p99", "latest, of the slowest node", |it| it.p99_us, latest_us, time),
     ];
-    Section::Charts { charts }
+    Section::Charts { title: format!("Route {route}, on all nodes"), charts }
 }

@@ -1,5 +1,6 @@
 //! The extension that records what happens on a node and answers queries about it.
 
+mod absent;
 mod activity;
 mod answers;
 mod certificate;
@@ -153,7 +154,13 @@ impl Extension for Recorder {
 
     async fn tables(&self) -> Vec<mobula_node::StatusTable> {
         let own = self.certificate_file.as_deref().zip(self.records.name.get());
-        Vec::from_iter(own.and_then(|(file, name)| certificate::problem(file, name)))
+        let mut tables =
+            Vec::from_iter(own.and_then(|(file, name)| certificate::problem(file, name)));
+        let departures = self.records.copies.lock().departures();
+        tables.extend(
+            self.records.node().map(|node| absent::tables(&node, departures)).unwrap_or_default(),
+        );
+        tables
     }
 
     fn report_metrics(&self) {
@@ -176,6 +183,8 @@ impl Extension for Recorder {
         let majority = node.majority();
         set("mobula_members_spare", majority.spare().map_or(-1.0, |spare| spare as f64));
         set("mobula_members_dead", majority.dead.len() as f64);
+        let departures = self.records.copies.lock().departures();
+        absent::report(&node, departures);
         // The alert needs a value from before the first loss.
         Counter::of("mobula_tree_losses_total", &[]).increment(0);
         let mut died = std::mem::take(&mut *self.died.lock());

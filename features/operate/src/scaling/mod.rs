@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use mobula_actors::OnPartition;
 use mobula_decisions::placement::Capacity;
-use mobula_node::{NodeBuilder, NodeConfig, Singleton};
+use mobula_node::{Node, NodeBuilder, NodeConfig, Singleton};
 
 use crate::launch::subprocess::strings;
 use driver::Config;
@@ -120,4 +120,9 @@ impl fmt::Debug for Autoscaler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Autoscaler").field(&self.0.policy).finish()
     }
+}
+
+/// Whether a node takes part in autoscaling.
+pub(crate) fn scales(node: &Node) -> bool {
+    node.extension::<service::Scaling>().is_some()
 }

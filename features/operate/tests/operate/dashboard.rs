@@ -72,7 +72,11 @@ async fn a_child_that_has_lost_its_only_node_is_explained() {
         .await
         .unwrap();
     host.stop().await;
-    eventually("db/index is not running", || get(&url, "/api/overview"));
+    let failing = home.spawn(Worker::spec(())).await.unwrap();
+    assert!(failing.cast(WorkerMsg::Fail("disk full".into())).is_ok());
+    eventually("actor failure", || get(&url, "/api/overview"));
+    let page = eventually("db/index is not running", || get(&url, "/api/overview"));
+    assert!(page.find("db/index is not running") < page.find("actor failure"), "{page}");
     let page = eventually("Why no node takes it", || get(&url, "/api/actor?actor=index"));
     assert!(page.contains("ssd"), "{page}");
 }

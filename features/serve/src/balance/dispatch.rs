@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
+use mobula_actors::id::ActorId;
 use mobula_actors::{Call, DEADLINE_MAX, Lost, Reply, StreamSender, Why};
 use mobula_http::HttpError;
 use tokio::runtime::Handle;
@@ -35,7 +36,7 @@ impl<M: Send + 'static> Balancer<M> {
         input: impl FnMut() -> Option<In>,
         message: impl Fn(In, Reply<T>) -> M,
     ) -> Result<T, RequestError> {
-        self.call_pool(options, input, message).await.map(|(answer, _)| answer)
+        self.call_pool(options, input, message).await.map(|(answer, ..)| answer)
     }
 
     /// Like [`call`](Self::call), for an answer that `output` may turn into an error response.
@@ -46,17 +47,17 @@ impl<M: Send + 'static> Balancer<M> {
         message: impl Fn(In, Reply<T>) -> M,
         output: impl FnOnce(T) -> Result<Out, HttpError>,
     ) -> Result<Out, HttpError> {
-        let (answer, pool) = self.call_pool(options, input, message).await?;
-        output(answer).inspect_err(|error| self.pools[pool].note_answer(error.status()))
+        let (answer, pool, replica) = self.call_pool(options, input, message).await?;
+        output(answer).inspect_err(|error| self.pools[pool].note_answer(replica, error.status()))
     }
 
-    /// Returns the answer, and the position of the pool that has given it.
+    /// Returns the answer, and the position of the pool and the replica that have given it.
     async fn call_pool<In, T: Send + 'static>(
         &self,
         options: RequestOptions,
         mut input: impl FnMut() -> Option<In>,
         message: impl Fn(In, Reply<T>) -> M,
-    ) -> Result<(T, usize), RequestError> {
+    ) -> Result<(T, usize, ActorId), RequestError> {
         let mut attempts = Attempts::new(self, options);
         loop {
             let permit = attempts.acquire().await?;
@@ -65,8 +66,9 @@ impl<M: Send + 'static> Balancer<M> {
                 permit.actor().call(|reply| message(input, reply)).timeout(attempts.time_left());
             let pool =
                 if Arc::ptr_eq(permit.pool(), &self.pools[STABLE]) { STABLE } else { CANARY };
+            let replica = permit.actor().id();
             match OpenCall(Some((call, permit))).await {
-                Ok(answer) => return Ok((answer, pool)),
+                Ok(answer) => return Ok((answer, pool, replica)),
                 Err(error) => attempts.allow_retry(error)?,
             }
         }

@@ -20,6 +20,8 @@ pub(crate) struct Listing {
 pub(crate) struct ListedVersion {
     /// Counts the deployments of the service, from 1.
     pub(crate) number: u64,
+    /// Whether it stands for what each node has declared, so that its number says nothing about a replica.
+    pub(crate) is_declared: bool,
     pub(crate) deployed: SystemTime,
     /// The pool whose current version it is; `None` if it is being replaced.
     pub(crate) pool: Option<usize>,

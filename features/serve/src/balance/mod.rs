@@ -9,6 +9,7 @@ pub(crate) mod health;
 pub(crate) mod listing;
 pub(crate) mod options;
 pub(crate) mod pool;
+pub(crate) mod releases;
 pub(crate) mod replicas;
 pub(crate) mod route_traffic;
 pub(crate) mod status;

@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use self::queue::{Admission, Grant, Queue, QueuePlace};
 pub(crate) use self::queue::{Outcome, Ticket};
 use crate::balance::health::HealthCheck;
+use crate::balance::releases::Release;
 use crate::balance::replicas::Health;
 use crate::balance::status::{Meters, VersionStatus};
 use crate::balance::traffic::{Traffic, TrafficSummary};
@@ -122,10 +123,27 @@ impl<M: Send + 'static> Pool<M> {
         self.traffic.lock().summary(Instant::now())
     }
 
+    pub(crate) fn releases(&self) -> Vec<Release> {
+        self.queue.lock().replicas.counted_releases().to_vec()
+    }
+
+    pub(super) fn without_release(&self) -> Vec<ActorRef<M>> {
+        self.queue.lock().replicas.without_release().cloned().collect()
+    }
+
+    pub(super) fn set_release(&self, replica: ActorId, release: &str) {
+        let replicas = &mut self.queue.lock().replicas;
+        let position = Release::find(&mut replicas.releases, release);
+        replicas.get(replica).into_iter().for_each(|replica| replica.release = Some(position));
+    }
+
     /// Notes the status that a replica has answered with. The errors of clients do not count.
-    pub(crate) fn note_answer(&self, status: StatusCode) {
+    pub(crate) fn note_answer(&self, replica: ActorId, status: StatusCode) {
         if status.is_server_error() {
-            self.queue.lock().totals.errors += 1;
+            let mut queue = self.queue.lock();
+            queue.totals.errors += 1;
+            queue.replicas.release_of(replica).into_iter().for_each(|it| it.errors += 1);
+            drop(queue);
             self.traffic.lock().add_error_answer(Instant::now());
         }
     }
@@ -137,7 +155,10 @@ impl<M: Send + 'static> Pool<M> {
         let demand = queue.measure(Instant::now());
         let after = queue.measured;
         let times = std::mem::take(&mut queue.answer_times);
+        let releases =
+            Vec::from_iter(queue.replicas.counted_releases().iter_mut().map(Release::take_news));
         drop(queue);
+        releases.iter().for_each(|release| release.report(&self.meters.service));
         let unanswered = (after.failed - before.failed) + (after.refused - before.refused);
         self.traffic.lock().add(&times, unanswered, Instant::now());
         // A service that never had a canary has no metrics for one.

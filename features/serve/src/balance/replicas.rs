@@ -9,6 +9,7 @@ use mobula_actors::ActorRef;
 use mobula_actors::id::ActorId;
 
 use crate::balance::hash;
+use crate::balance::releases::Release;
 
 /// A replica is sent one request ahead for every so many that it answered in the last 100 ms, which
 /// makes 5 ms of work. Fast replicas then never wait for their next request.
@@ -18,6 +19,8 @@ const PREFETCH_MAX: usize = 256;
 pub(crate) struct Replicas<M> {
     entries: Vec<Replica<M>>,
     pub(crate) concurrency: usize,
+    /// Empty unless the service is declared.
+    pub(crate) releases: Vec<Release>,
 }
 
 pub(crate) struct Replica<M> {
@@ -38,6 +41,8 @@ pub(crate) struct Replica<M> {
     prefetch: usize,
     /// It is no longer among the replicas that take requests (LY-2).
     pub(crate) is_retired: bool,
+    /// Its position among the releases.
+    pub(crate) release: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,7 +64,7 @@ pub(crate) enum Choice {
 
 impl<M: Send + 'static> Replicas<M> {
     pub(crate) fn new() -> Self {
-        Self { entries: Vec::new(), concurrency: 1 }
+        Self { entries: Vec::new(), concurrency: 1, releases: Vec::new() }
     }
 
     /// Sets the replicas that take requests, each with its backlog. Others stay until they are idle.
@@ -79,6 +84,26 @@ impl<M: Send + 'static> Replicas<M> {
 
     pub(crate) fn get(&mut self, id: ActorId) -> Option<&mut Replica<M>> {
         self.entries.iter_mut().find(|entry| entry.actor.id() == id)
+    }
+
+    pub(crate) fn release_of(&mut self, id: ActorId) -> Option<&mut Release> {
+        self.releases.first()?;
+        let position = self.get(id)?.release?;
+        self.releases.get_mut(position)
+    }
+
+    /// Returns the releases, with their present numbers of replicas.
+    pub(crate) fn counted_releases(&mut self) -> &mut [Release] {
+        for (position, release) in self.releases.iter_mut().enumerate() {
+            let runs_it =
+                |entry: &&Replica<M>| !entry.is_retired && entry.release == Some(position);
+            release.replicas = self.entries.iter().filter(runs_it).count();
+        }
+        &mut self.releases
+    }
+
+    pub(crate) fn without_release(&self) -> impl Iterator<Item = &ActorRef<M>> {
+        self.entries.iter().filter(|entry| entry.release.is_none()).map(|entry| &entry.actor)
     }
 
     pub(crate) fn choose(&mut self, choice: Choice, weight: usize) -> Option<&mut Replica<M>> {
@@ -163,6 +188,7 @@ impl<M> Replica<M> {
             backlog,
             prefetch: 0,
             is_retired: false,
+            release: None,
         }
     }
 

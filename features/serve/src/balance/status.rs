@@ -41,7 +41,7 @@ pub struct VersionStatus {
 /// The labels of the metrics of one pool. Handles are looked up for each report, because the
 /// recorder may be installed after the service has started.
 pub(crate) struct Meters {
-    service: String,
+    pub(super) service: String,
     version: &'static str,
 }
 

@@ -23,7 +23,9 @@ impl<M: Send + 'static, T: Send + 'static> ServiceStream<M, T> {
     /// Notes the status of an answer among the items.
     #[cfg(feature = "proxy")]
     pub(crate) fn note_answer(&self, status: axum::http::StatusCode) {
-        self.permit.iter().for_each(|permit| permit.pool().note_answer(status));
+        self.permit
+            .iter()
+            .for_each(|permit| permit.pool().note_answer(permit.actor().id(), status));
     }
 
     /// Makes it a long connection, which has no timeout and takes no place in its replica.

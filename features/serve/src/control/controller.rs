@@ -306,6 +306,8 @@ impl<M: Protocol> Controller<M> {
         for deployment in &mut self.deployments {
             deployment.reconcile(&self.followers);
         }
+        let version = self.deployments[STABLE].rollout.version();
+        self.balancer.find_releases(&self.home.node, version.is_some_and(Version::is_declared));
     }
 
     fn measure(&mut self) {

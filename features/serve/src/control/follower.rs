@@ -223,6 +223,7 @@ impl<M: Protocol> Follower<M> {
             // The controller was checked only for this kind (SB-1).
             self.spec = self.spec.take().filter(|own| own.kind == newer.kind).map(|_| newer);
         }
+        balancer.find_releases(&self.node, self.spec.as_ref().is_some_and(StoredSpec::is_declared));
     }
 
     fn set_replicas(&self, roster: &Roster, balancer: &Balancer<M>) {

@@ -26,7 +26,8 @@ impl History {
             let deployed =
                 recorded.deployed.get(&number).and_then(|it| UNIX_EPOCH.checked_add(*it));
             let deployed = deployed.unwrap_or_else(SystemTime::now);
-            (version.clone(), ListedVersion { number, deployed, pool: None })
+            let is_declared = version.is_declared();
+            (version.clone(), ListedVersion { number, is_declared, deployed, pool: None })
         };
         Self { versions: versions.iter().map(listed).collect(), deployed: recorded.last_number }
     }
@@ -44,7 +45,9 @@ impl History {
         if self.number(version) == 0 {
             self.deployed += 1;
             let (number, deployed) = (self.deployed, SystemTime::now());
-            self.versions.push((version.clone(), ListedVersion { number, deployed, pool: None }));
+            let listed =
+                ListedVersion { number, is_declared: version.is_declared(), deployed, pool: None };
+            self.versions.push((version.clone(), listed));
         }
     }
 

@@ -57,7 +57,7 @@ impl Version {
     }
 
     pub(crate) fn is_declared(&self) -> bool {
-        matches!(self, Self::Stored(spec) if spec.id == DECLARED_ID)
+        matches!(self, Self::Stored(spec) if spec.is_declared())
     }
 
     /// Whether a replica reserves as much as one of `other`, on the same nodes.
@@ -165,6 +165,10 @@ impl<M> ReplicaSpec<M> {
 }
 
 impl StoredSpec {
+    pub(crate) fn is_declared(&self) -> bool {
+        self.id == DECLARED_ID
+    }
+
     pub(crate) fn version(&self) -> Version {
         Version::Stored(Arc::new(self.clone()))
     }

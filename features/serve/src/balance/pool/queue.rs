@@ -167,6 +167,12 @@ impl<M: Send + 'static> Queue<M> {
             replica.answered += usize::from(outcome == Outcome::Answered);
             replica.is_suspended |= outcome == Outcome::Unavailable;
         }
+        if matches!(outcome, Outcome::Answered | Outcome::Failed | Outcome::TimedOut)
+            && let Some(release) = self.replicas.release_of(grant.actor.id())
+        {
+            release.requests += 1;
+            release.errors += u64::from(outcome != Outcome::Answered);
+        }
         if outcome == Outcome::Answered {
             self.answer_times.push(now - grant.arrived);
             // A moving average, in which a slow first request soon loses its weight.
