@@ -252,6 +252,8 @@ class DeclaredCluster(WithPods):
         errors = f'mobula_serve_release_errors_total{{service="Model",release="{releases["node-1"]}"}}'
         eventually(lambda: f"{errors} {statuses[self.port].count(500)}\n" in old.get("/metrics"))
         self.assertEqual(self.columns("Rollouts", "State"), [("under way",)])
+        self.run_in(old, "mobula", "services", "update", "Model", "model.py:Model")
+        eventually(lambda: self.columns("Services", "Version") == [("by hand",)] * 2)
 
         absent = "The declared actor Stock runs on no node"
         self.assertNotIn(absent, self.problems())

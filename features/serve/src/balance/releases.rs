@@ -1,6 +1,7 @@
 //! The answers and the errors of a declared service, by the release of the replica that has had the request.
 
 use mobula_actors::Protocol;
+use mobula_actors::id::NodeId;
 use mobula_actors::observe::{Counter, Gauge};
 use mobula_node::{Member, WeakNode};
 
@@ -53,9 +54,13 @@ impl Release {
 }
 
 impl<M: Protocol> Balancer<M> {
-    /// Finds the releases of new replicas, if this node declares the service. Unless they run what their nodes have
-    /// declared, they were deployed by hand.
-    pub(crate) fn find_releases(&self, node: &WeakNode, runs_declared: bool) {
+    /// Finds the releases of new replicas, if this node declares the service. Unless the one on a node `runs_declared`
+    /// code, it was deployed by hand.
+    pub(crate) fn find_releases(
+        &self,
+        node: &WeakNode,
+        runs_declared: impl Fn(NodeId) -> Option<bool>,
+    ) {
         if !self.policy().is_declared {
             return;
         }
@@ -63,10 +68,13 @@ impl<M: Protocol> Balancer<M> {
             let members = node.upgrade().map(|node| node.members()).unwrap_or_default();
             let host = node_of(node, &replica);
             let host = members.iter().find(|member| Some(member.node) == host);
-            if let Some(release) = host.and_then(|host| release_of(host, &self.name)) {
-                self.pools[STABLE]
-                    .set_release(replica.id(), if runs_declared { release } else { BY_HAND });
-            }
+            let release = host.and_then(|host| match runs_declared(host.node)? {
+                true => release_of(host, &self.name),
+                false => Some(BY_HAND),
+            });
+            release
+                .iter()
+                .for_each(|release| self.pools[STABLE].set_release(replica.id(), release));
         }
     }
 }

@@ -307,7 +307,7 @@ impl<M: Protocol> Controller<M> {
             deployment.reconcile(&self.followers);
         }
         let version = self.deployments[STABLE].rollout.version();
-        self.balancer.find_releases(&self.home.node, version.is_some_and(Version::is_declared));
+        self.balancer.find_releases(&self.home.node, |_| version.map(Version::is_declared));
     }
 
     fn measure(&mut self) {

@@ -12,7 +12,7 @@ use mobula_actors::{
 use mobula_node::{Node, WeakNode};
 use tokio::runtime::Handle;
 
-use crate::balance::{Balancer, Policy};
+use crate::balance::{Balancer, Policy, STABLE};
 use crate::control::home::is_leaving;
 use crate::control::record::Record;
 use crate::control::replica::node_of;
@@ -223,7 +223,13 @@ impl<M: Protocol> Follower<M> {
             // The controller was checked only for this kind (SB-1).
             self.spec = self.spec.take().filter(|own| own.kind == newer.kind).map(|_| newer);
         }
-        balancer.find_releases(&self.node, self.spec.as_ref().is_some_and(StoredSpec::is_declared));
+        // The spec changes only at the end of an update, so the record must say whether a replica has it.
+        balancer.find_releases(&self.node, |host| {
+            let (spec, record) = self.spec.as_ref().zip(self.record.as_ref())?;
+            let on_host = record.pools[STABLE].replicas.iter().filter(|it| it.node == host);
+            let latest = on_host.max_by_key(|replica| replica.number)?;
+            Some(spec.is_declared() && latest.version == record.current[STABLE])
+        });
     }
 
     fn set_replicas(&self, roster: &Roster, balancer: &Balancer<M>) {
