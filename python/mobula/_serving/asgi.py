@@ -21,7 +21,7 @@ from .files import WRONG_INTERFACE, ClassFile, load_version
 if TYPE_CHECKING:
     from .internal import Application, Message, Receive, Send
 
-# `features/serve/src/python/servers.rs` asks for it.
+# `features/serve/src/sidecar/process.rs` asks for it.
 HEALTH_PATH = "/.mobula/health"
 CLIENT_HEADER = b"x-mobula-client"
 # `features/serve/src/http/route.rs` removes it from the response, and counts the request under its value.

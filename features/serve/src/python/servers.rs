@@ -6,9 +6,8 @@ use mobula_actors::Fault;
 
 use super::settings::{Interface, Settings};
 use crate::sidecar::ServerCommand;
+use crate::sidecar::process::ASGI_HEALTH_PATH;
 
-/// `python/mobula/_serving/asgi.py` answers this path itself.
-const ASGI_HEALTH_PATH: &str = "/.mobula/health";
 /// The flags with which llama.cpp, vLLM and SGLang are told how many requests to run at a time.
 const SLOT_FLAGS: [&str; 4] = ["-np", "--parallel", "--max-num-seqs", "--max-running-requests"];
 /// The slots of `llama-server` without such a flag.

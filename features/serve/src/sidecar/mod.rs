@@ -8,7 +8,7 @@
 
 mod command;
 pub(crate) mod message;
-mod process;
+pub(crate) mod process;
 mod progress;
 mod upstream;
 

@@ -21,7 +21,7 @@ use super::upstream::{Address, Upstream};
 use crate::limits::HEALTH_INTERVAL;
 
 /// `python/mobula/_serving/asgi.py` answers this path itself.
-const ASGI_HEALTH_PATH: &str = "/.mobula/health";
+pub(crate) const ASGI_HEALTH_PATH: &str = "/.mobula/health";
 /// The shortest pause between two checks of a server that starts.
 const START_PAUSE_MIN: Duration = Duration::from_millis(20);
 
