@@ -21,6 +21,7 @@ use super::job::Jobs;
 use super::options;
 use super::outbox::{Loaded, Outbox};
 use super::requests::{Feature, status};
+use crate::actors::python::address::Address;
 use crate::error::TaskError;
 use crate::owner::Owner;
 use crate::owner::caller::Caller;
@@ -38,6 +39,8 @@ pub(super) struct Client {
     jobs: Jobs,
     plans: HashMap<u64, Result<Arc<Plan>, TaskError>>,
     callers: HashMap<u64, Caller>,
+    /// The handles of declared actors, which follow their names.
+    declared: HashMap<u64, Address>,
     channels: HashMap<u64, Channel>,
     /// The offer that goes with the next task of the plan with this id.
     offer: Option<(u64, UnsentOffer)>,
@@ -61,6 +64,7 @@ impl Client {
             jobs,
             plans,
             callers,
+            declared: HashMap::new(),
             channels,
             offer,
             requests,
@@ -213,6 +217,7 @@ impl Client {
     }
 
     fn caller(&mut self, id: u64, plan: &Arc<Plan>) -> Result<Caller, TaskError> {
+        self.attach_again(id);
         let actor = self.get(id)?;
         // A killed actor takes a moment to end, in which it would still answer.
         if self.cancelled.contains(&id) || actor.is_cancelled() {
@@ -269,6 +274,7 @@ impl Client {
         }
         self.channels.remove(&id);
         self.cancelled.remove(&id);
+        self.declared.remove(&id);
         self.plans.remove(&id);
         self.jobs.release(id);
         self.topics.release(id);

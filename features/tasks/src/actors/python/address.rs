@@ -9,6 +9,7 @@ use mobula_node::{ClusterTree, ClusterTreeError, Node, Standing, TreeLine, WeakN
 use mobula_resources::store::Secret;
 use serde::{Deserialize, Serialize};
 
+use super::detached;
 use super::kind::keeps_actors;
 use crate::error::TaskError;
 use crate::limits::EXIT_GRACE;
@@ -34,6 +35,13 @@ pub(crate) struct Address {
     pub(super) secret: Secret,
 }
 
+/// What a handle stays with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    Actor,
+    Name,
+}
+
 impl Address {
     /// Returns a source that follows the actor until it has ended. Dropping it does not end the actor.
     pub(crate) fn attach(self, owner: Arc<Owner>) -> Arc<Source> {
@@ -44,11 +52,23 @@ impl Address {
     pub(super) fn attach_after(self, owner: Arc<Owner>, start: Option<Handle>) -> Arc<Source> {
         Source::spawn(|location| async move {
             let error = match await_start(&owner, start).await {
-                Ok(()) => self.follow(&owner, &location).await,
+                Ok(()) => self.follow(&owner, &location, Target::Actor).await,
                 Err(error) => error,
             };
             location.publish(Err(error));
         })
+    }
+
+    /// Like `attach`, but continues with a later actor of the same name.
+    pub(crate) fn attach_to_name(self, owner: Arc<Owner>) -> Arc<Source> {
+        Source::spawn(|location| async move {
+            location.publish(Err(self.follow(&owner, &location, Target::Name).await));
+        })
+    }
+
+    /// Returns the address of the actor that has the name now, or else this one.
+    pub(crate) async fn renewed(self, owner: &Owner) -> Self {
+        detached::find(owner, &self.name, None).await.ok().flatten().unwrap_or(self)
     }
 
     /// Ends the actor for good, and its supervisor if that has no other child.
@@ -122,9 +142,12 @@ impl Address {
         node.retained_states().await.map_or(true, |all| all.iter().any(|state| state.tree == tree))
     }
 
-    async fn follow(&self, owner: &Owner, location: &Publisher) -> TaskError {
+    async fn follow(mut self, owner: &Owner, location: &Publisher, target: Target) -> TaskError {
         let mut may_be_starting = true;
         loop {
+            if target == Target::Name {
+                self = self.renewed(owner).await;
+            }
             let Some(node) = owner.node.upgrade() else { return TaskError::Stopped };
             match self.find(&node).await {
                 Ok(Some(actor)) => location.publish(Ok(Referent::Supervised(Arc::new(actor)))),

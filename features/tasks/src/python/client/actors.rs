@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mobula_resources::store::Secret;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{Client, refused, unknown_id};
 use crate::actors::python::address::Address;
@@ -47,6 +47,12 @@ struct Child {
     /// What the list of all actors says about it.
     #[serde(default)]
     facts: serde_json::Value,
+}
+
+/// The part of an address that only a declared actor has.
+#[derive(Deserialize)]
+struct Declared {
+    terms: Option<IgnoredAny>,
 }
 
 impl Client {
@@ -113,8 +119,24 @@ impl Client {
     }
 
     pub(super) fn attach(&mut self, frame: &Frame) -> Result<(), TaskError> {
-        self.insert(frame.id, json_in::<Address>(frame)?.attach(self.owner.clone()));
+        let (address, owner) = (json_in::<Address>(frame)?, self.owner.clone());
+        if json_in::<Declared>(frame)?.terms.is_some() {
+            self.declared.insert(frame.id, address.clone());
+            self.insert(frame.id, address.attach_to_name(owner));
+        } else {
+            self.insert(frame.id, address.attach(owner));
+        }
         Ok(())
+    }
+
+    /// Looks for a declared actor again if it has ended, since its nodes start it anew.
+    pub(super) fn attach_again(&mut self, id: u64) {
+        let Some(address) = self.declared.get(&id).cloned() else { return };
+        if matches!(self.get(id), Ok(Handle::Local(source)) if source.has_ended()) {
+            self.callers.remove(&id);
+            self.cancelled.remove(&id);
+            self.insert(id, address.attach_to_name(self.owner.clone()));
+        }
     }
 
     pub(super) fn own_actor(&mut self, id: u64) -> Result<(), TaskError> {
@@ -132,7 +154,11 @@ impl Client {
 
     pub(super) fn kill_detached(&mut self, frame: &Frame) -> Result<(), TaskError> {
         let (address, owner) = (json_in::<Address>(frame)?, self.owner.clone());
-        self.reply(frame.id, async move { address.kill(&owner).await.map(|()| Loaded::new("")) });
+        let is_declared = json_in::<Declared>(frame)?.terms.is_some();
+        self.reply(frame.id, async move {
+            let address = if is_declared { address.renewed(&owner).await } else { address };
+            address.kill(&owner).await.map(|()| Loaded::new(""))
+        });
         Ok(())
     }
 
