@@ -120,6 +120,9 @@ pub use hosting::drain::Drained;
 #[doc(hidden)]
 pub use hosting::state::ActorState;
 #[cfg(feature = "net")]
+#[doc(hidden)]
+pub use lifecycle::Obstacle;
+#[cfg(feature = "net")]
 pub use lifecycle::{Entrance, NotReady, ShutdownError};
 #[cfg(feature = "net")]
 pub use members::changes::{MemberChange, MemberChanges};

@@ -33,6 +33,41 @@ pub trait Entrance: Send + Sync + 'static {
 
     /// Accepts no more requests, and returns when the open ones have ended. It may be called again.
     fn close(&self) -> BoxFuture<'_, ()>;
+
+    /// What it waits for while it is not ready.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    fn obstacle(&self) -> Option<Obstacle> {
+        None
+    }
+}
+
+/// Something that has to start before a node is ready.
+///
+/// Internals: no promise of stability.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Obstacle {
+    /// For example "the service chat".
+    pub subject: String,
+    /// Why its last attempt has failed.
+    pub cause: Option<String>,
+    /// How many attempts in a row have failed.
+    pub failures: u32,
+}
+
+impl Obstacle {
+    #[must_use]
+    pub fn new(subject: String) -> Self {
+        Self { subject, cause: None, failures: 0 }
+    }
+
+    /// Notes the failure of an attempt, or with `None` its success.
+    pub fn note(&mut self, cause: Option<String>) {
+        self.failures = if cause.is_some() { self.failures.saturating_add(1) } else { 0 };
+        self.cause = cause;
+    }
 }
 
 /// Why [`Node::shut_down_on_signal`] has returned without a shutdown.
@@ -152,6 +187,17 @@ impl Node {
             return *lifecycle.holds.borrow() == 0;
         }
         entrances.iter().all(|entrance| entrance.is_ready())
+    }
+
+    /// Returns the obstacle that has failed most often, among those of the entrances that are not ready.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn obstacle(&self) -> Option<Obstacle> {
+        let entrances = self.0.lifecycle.entrances.lock().clone();
+        let waiting = entrances.iter().filter(|it| !it.is_closed() && !it.is_ready());
+        waiting.filter_map(|entrance| entrance.obstacle()).max_by_key(|it| it.failures)
     }
 
     /// Keeps the node from being ready while it prepares for requests, for example loads a model. This

@@ -12,7 +12,7 @@ signal() { [ -s pid ] && kill "-$1" "$(cat pid)" 2>/dev/null; }
 
 start() {
     running && return
-    rm -f address ready stopping pid
+    rm -f address ready problem failed stopping pid
     [ -e log ] && mv log log.previous
     # The supervisor inherits the lock, and holds it for as long as it runs.
     (flock 9 && { setsid sh ./node.sh supervise </dev/null >log 2>&1 & }) 9>lock
@@ -31,16 +31,19 @@ supervise() {
     done
 }
 
-# Prints the address of the node once it has joined and has kept running for a second.
+# Prints the address of the node once it is ready and has kept running for a second. Only a failure from now on counts.
 await() {
     tenths=0
-    while running && [ ! -e ready ] && [ $((tenths += 1)) -lt $((1200 + 10 * more_to_start)) ]; do sleep 0.1; done
+    rm -f failed
+    while running && [ ! -e ready ] && [ ! -e failed ] && [ $((tenths += 1)) -lt $((1200 + 10 * more_to_start)) ]; do sleep 0.1; done
     pid=$(cat pid 2>/dev/null)
     if [ -e ready ] && sleep 1 && kill -0 "$pid" 2>/dev/null; then
         cat address
     else
-        echo "the node has ended or has not joined the cluster; its log ends with:" >&2
+        echo "the log of the node ends with:" >&2
         tail -n 20 log >&2
+        if running; then why=$(cat problem 2>/dev/null || echo "it has not joined the cluster"); else why="it has ended"; fi
+        echo "the node is not ready: $why" >&2
         return 1
     fi
 }

@@ -3,12 +3,14 @@
 //! - **EV-1** A node starts even if the others that `MOBULA_NODES` promises are missing, but it is not
 //!   reported as ready until it has found at least one of them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mobula_actors::SpawnBoxed;
 use mobula_actors::carrier::BoxFuture;
 use mobula_http::{ListenError, Metrics};
-use mobula_node::{Member, Node, NodeBuilder, NodeConfig, Standing};
+use mobula_node::{Member, Node, NodeBuilder, NodeConfig, Standing, WeakNode};
+use tokio::runtime::Handle;
 use tracing::Metadata;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
@@ -17,12 +19,15 @@ use tracing_subscriber::{Layer, Registry};
 
 use crate::error::{Context, OperateError, Result};
 use crate::launch::state::{StateDir, write_atomically};
-use crate::lifecycle::{Probes, obey_launcher};
+use crate::lifecycle::{Probes, obey_launcher, why_not_ready};
 use crate::log_format::LogFormat;
 use crate::{Dashboard, Recorder, pod};
 
 /// How long a start waits for the other nodes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+const READINESS_INTERVAL: Duration = Duration::from_millis(200);
+/// After this many failed attempts, a launcher stops waiting. The first ones may only have come before what they need.
+const FAILED_ATTEMPTS_MAX: u32 = 3;
 const LOG_DEFAULT: &str = "info,mobula::http::access=off";
 
 /// The target of output that has already reached a terminal, and is only recorded.
@@ -176,23 +181,53 @@ fn log_filter(default: &str) -> Result<Targets> {
 
 /// Waits for the other nodes, and reports the progress to the launcher in files.
 async fn join(node: &Node, nodes: usize) -> Result<()> {
-    let report = |file| match var("MOBULA_DIR") {
-        Some(dir) => write_atomically(&PathBuf::from(dir).join(file), &node.addresses().join("\n")),
-        None => Ok(()),
-    };
+    let dir = var("MOBULA_DIR").map(PathBuf::from);
     // The address is reported before the wait, since the other nodes may need it in order to join.
-    report("address")?;
+    if let Some(dir) = &dir {
+        write_atomically(&dir.join("address"), &node.addresses().join("\n"))?;
+    }
     if !node.until(JOIN_TIMEOUT, |members| joined_nodes(members) >= nodes).await {
         tracing::warn!(
             "only {} of {nodes} nodes have joined so far",
             joined_nodes(&node.members())
         );
     }
-    // One other node shows that this one has reached its cluster, even if some are down (EV-1).
-    if joined_nodes(&node.members()) >= nodes.min(2) {
-        report("ready")?;
+    if let Some(dir) = dir {
+        let node = node.downgrade();
+        Handle::current().spawn_boxed(async move {
+            if let Err(error) = report_readiness(&node, nodes, &dir).await {
+                tracing::error!(%error, "cannot tell the launcher whether this node is ready");
+            }
+        });
     }
     Ok(())
+}
+
+/// Writes the file `ready` once the node is. Until then, `problem` says why not, and each attempt that fails
+/// too often creates `failed`.
+async fn report_readiness(node: &WeakNode, nodes: usize, dir: &Path) -> Result<()> {
+    let mut reported = (String::new(), 0);
+    loop {
+        // The first pause lets a program begin to start its services.
+        tokio::time::sleep(READINESS_INTERVAL).await;
+        let Some(node) = node.upgrade() else { return Ok(()) };
+        // One other node shows that this one has reached its cluster, even if some are down (EV-1).
+        let has_joined = joined_nodes(&node.members()) >= nodes.min(2);
+        let Some(reason) = why_not_ready(&node, has_joined) else {
+            return write_atomically(&dir.join("ready"), &node.addresses().join("\n"));
+        };
+        let (cause, failures) = node.obstacle().map_or((None, 0), |it| (it.cause, it.failures));
+        // A traceback ends with its cause.
+        let cause = cause.as_deref().and_then(|cause| cause.trim_end().lines().last());
+        let problem = reason + &cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+        if problem != reported.0 {
+            write_atomically(&dir.join("problem"), &problem)?;
+        }
+        if failures >= FAILED_ATTEMPTS_MAX && failures != reported.1 {
+            write_atomically(&dir.join("failed"), "")?;
+        }
+        reported = (problem, failures);
+    }
 }
 
 /// Counts this node and the others whose records have arrived.

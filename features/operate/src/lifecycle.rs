@@ -11,7 +11,7 @@ use mobula_actors::{Fault, SpawnBoxed, protocol};
 use mobula_http::{Listener, Metrics, Server, shutdown_signal};
 use mobula_net::Verb;
 use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
-use mobula_node::{Extension, Member, Node, NodeConfig, Standing, WeakNode};
+use mobula_node::{Extension, Member, Node, NodeConfig, Obstacle, Standing, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -65,14 +65,13 @@ impl Extension for Probes {
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
         let asked = node.clone();
-        let is_ready = |node: Node| {
-            node.extension::<Self>().is_some_and(|probes| probes.has_joined(&node))
-                && node.is_ready()
+        let reason = move || {
+            let Some(node) = asked.upgrade() else { return Some("the node has stopped".into()) };
+            let has_joined = node.extension::<Self>().is_some_and(|it| it.has_joined(&node));
+            why_not_ready(&node, has_joined)
         };
         Handle::current().spawn_boxed(join_nobody(node.clone(), self.has_joined.clone()));
-        let listener = Listener::new(&self.address)
-            .open_to_all()
-            .ready_when(move || asked.upgrade().is_some_and(is_ready));
+        let listener = Listener::new(&self.address).open_to_all().ready_unless(reason);
         let node = node.clone();
         let mut listener =
             listener.alive_when(move || !node.upgrade().is_some_and(|node| node.is_fenced()));
@@ -86,6 +85,21 @@ impl Extension for Probes {
         *self.server.lock() = Some(server);
         Ok(())
     }
+}
+
+/// The one answer to whether a node is ready, for its probes and for its launcher. It leaves out the text of
+/// errors, which not everybody may read.
+pub(crate) fn why_not_ready(node: &Node, has_joined: bool) -> Option<String> {
+    if !has_joined {
+        return Some("the node has not found its cluster".into());
+    }
+    (!node.is_ready()).then(|| match node.obstacle() {
+        Some(Obstacle { subject, cause: None, .. }) => format!("{subject} is still starting"),
+        Some(Obstacle { subject, .. }) => format!("{subject} does not start"),
+        None => {
+            "the node is stopping, or waits for replicas or for a majority of its cluster".into()
+        }
+    })
 }
 
 /// Shuts the node down on a signal, or when its launcher ends. Unless the program waits for that

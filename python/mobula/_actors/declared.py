@@ -1,8 +1,8 @@
 """Starts a detached actor that a node has declared; see `features/operate/src/command/declared`.
 
 Nothing of this machine is sent to others. Each run loads the class and its arguments from the file of its own
-node, so they follow a rollout. What the supervisor and the handles know is fixed at the start, as the *terms*
-of the actor, and a node that declares other terms refuses to become ready.
+node, so they follow a rollout, also to another folder. What the supervisor and the handles know is fixed at
+the start, as the *terms* of the actor, and a node that declares other terms refuses to become ready.
 """
 
 from __future__ import annotations
@@ -18,17 +18,22 @@ from typing import Any
 
 from .._errors import MobulaError
 from .._platform import host_id
-from .._runtime import sources, trial
+from .._runtime import features, sources, trial
 from .._runtime.annotations import signature_of
-from .._runtime.driver import current, init
+from .._runtime.driver import current, init, shutdown, status
 from .._runtime.environment import Setup, python_version
-from .._runtime.notes import note
-from .._runtime.options import COUNT_MAX
+from .._runtime.frames import Mode, Request
+from .._runtime.notes import note, warn
+from .._runtime.objects import ObjectRef, get
+from .._runtime.options import COUNT_MAX, Options
+from .._runtime.session import Session
+from .._runtime.submit import Submitter
 from .._serving.files import load
+from . import state
 from .actors import ActorClass
 from .arguments import Arguments
 from .handles import ActorHandle, Description
-from .resident import required
+from .resident import Resident, required
 from .specs import ActorCode, ActorSpec
 from .supervisors import NO_SUCH_ACTOR, Rules, lookup, start
 
@@ -38,6 +43,8 @@ FIXED_OPTIONS = (
 )
 # These refer to something that belongs to one program or to one start of a node.
 REFUSED_OPTIONS = ("env", "within", "node", "prefer_node")
+# How long a trial waits for the state of the running actor.
+CHECKPOINT_TIMEOUT_S = 20
 
 
 def declare(source: str, name: str, label: str) -> None:
@@ -56,32 +63,43 @@ def declare(source: str, name: str, label: str) -> None:
 
 
 def try_out() -> None:
-    """The main program of a trial, which constructs the actor on a private node."""
-    source, name, folder = sys.argv[1:]
-    init("local")
+    """The main program of a trial. It decodes the present checkpoint, and may construct the actor from it."""
+    source, name, folder, step = sys.argv[1:]
+    if not (has_cluster := trial.connect(folder, init)):
+        init("local")
     with _from_own_files(source):
         spec = _DeclaredSpec(source, name, "")
-        trial.note_declared_actor(folder, spec._options.name or name)
-        # Only the cluster knows whether this machine has what these ask for.
-        if not any(spec.terms[option] for option in ("gpus", "labels", "resources")):
-            spec._options = spec._options._replace(cpus=0, memory=0, labels=(), priority=0)
-            # The actors that it looks up are not on this node.
-            try:
-                start({name: spec}, Rules.of(spec), spec._options, _only)
-            except LookupError as error:
-                if NO_SUCH_ACTOR not in str(error):
-                    raise
+        trial.note_declared_actor(folder, name := spec._options.name or name)
+        saved = _present_state(name) if has_cluster and spec._keeps_state else None
+        if saved:
+            _decode(name, saved)
+    # Only the cluster knows whether this machine has what these ask for.
+    if step == "constructing" and not any(spec.terms[it] for it in ("gpus", "labels", "resources")):
+        if has_cluster:
+            shutdown()
+            init("local")
+        with _from_own_files(source):
+            _construct_apart(spec, saved)
 
 
 def construct(source: str, name: str) -> Any:
-    """Creates the instance for one run."""
-    spec = _load(source, name)
+    """Creates the instance for one run. `source` is the file of the node that has first started the actor."""
+    spec = _load(_own_source(source, name), name)
     # Some built-in classes have no signature.
     with suppress(TypeError, ValueError):
         bound = signature_of(spec._code.target).bind(*spec._args, **spec._kwargs)
         bound.apply_defaults()
         required("actor").arguments = Arguments(bound.arguments)
     return spec._code.target(*spec._args, **spec._kwargs)
+
+
+def use_own_folders(session: Session) -> None:
+    """Makes a worker import from the release of its node, and not from the actor's first one."""
+    if folders := [os.path.abspath(os.path.dirname(source)) for source, _ in _declared_here(session)]:
+        outdated = set(session.setup.path) - set(folders)
+        sys.path[:] = dict.fromkeys(
+            it for it in [*session.setup.path, *folders, *sys.path] if it not in outdated
+        )
 
 
 class _DeclaredSpec(ActorSpec):
@@ -143,12 +161,86 @@ def _load(source: str, name: str) -> ActorSpec:
     return found
 
 
+def _declared_here(session: Session) -> list[tuple[str, str]]:
+    """A task can run on the node of a Rust program, which does not know the request."""
+    with suppress(MobulaError):
+        return list(features.ask(session, "declared actors"))
+    return []
+
+
+def _own_source(source: str, name: str) -> str:
+    """Returns the file that stands for `source` on this node. Several may define the same name."""
+    files = [file for file, defined in _declared_here(current()) if defined == name]
+    if len(files) > 1:
+        files = [file for file in files if os.path.basename(file) == os.path.basename(source)]
+    return files[0] if len(files) == 1 else source
+
+
+def _present_state(name: str) -> bytes | None:
+    """An actor that does not answer must not keep out the release that mends it."""
+    try:
+        actor = lookup(name)
+    except (LookupError, MobulaError) as error:
+        if NO_SUCH_ACTOR not in str(error):
+            warn(f"the actor {name} is tried without its checkpoint: {error}")
+        return None
+    try:
+        submitter = Submitter(Request.CALL, f"the state of {name}", Options())
+        call = submitter.submit(actor._mobula_handle, Mode.FROM_RUST, _saving, (), {})
+        return bytes(get(ObjectRef(call, submitter.name), timeout=CHECKPOINT_TIMEOUT_S))
+    except Exception as error:
+        warn(f"the actor {name} is tried without its checkpoint: {error}")
+        return None
+
+
+def _saving(number: int, resident: Resident) -> Callable[[], bytes]:
+    """Runs in the actor, which takes the result as a call. Later releases refer to it by its name."""
+    return lambda: b"".join(state.save(resident.instance, resident.constructed, resident.given))
+
+
+class _Discarding:
+    def __setstate__(self, value: object) -> None:
+        pass
+
+
+def _decode(name: str, saved: bytes) -> None:
+    try:
+        state.restore(_Discarding(), saved)
+    except (AttributeError, ImportError) as error:
+        raise MobulaError(f"this release cannot read the checkpoint of the actor {name}: {error}") from error
+    except Exception as error:
+        # It may need a device that this process lacks.
+        warn(f"the checkpoint of the actor {name} cannot be decoded in its trial: {error!r}")
+
+
+def _construct_apart(spec: _DeclaredSpec, saved: bytes | None) -> None:
+    memory = spec._options.needs()["memory"]
+    memory = memory if memory <= status()["nodes"][0]["memory"] else 0
+    spec._options = spec._options._replace(cpus=0, memory=memory, labels=(), priority=0)
+    if saved:
+        spec._code.target, spec._args = partial(_restored, spec._code.target), (saved,)
+    # The actors that it looks up are not on this node.
+    try:
+        start({"trial": spec}, Rules.of(spec), spec._options, _only)
+    except LookupError as error:
+        if NO_SUCH_ACTOR not in str(error):
+            raise
+
+
+def _restored(create: Callable[[], Any], saved: bytes) -> Any:
+    state.restore(instance := create(), saved)
+    return instance
+
+
 def _only(handles: dict[str, ActorHandle]) -> ActorHandle:
     return next(iter(handles.values()))
 
 
 def _compare(name: str, running: object, terms: dict[str, Any]) -> None:
     known = running._mobula_actor.declared_terms() if isinstance(running, ActorHandle) else None
+    if known:
+        source, _, defined = known["file"].rpartition(":")
+        known["file"] = f"{_own_source(source, defined)}:{defined}"
     changed = [f"`{term}`" for term, value in terms.items() if known and known.get(term) != value]
     if known is None or changed:
         how = f"with another value of {', '.join(changed)}" if changed else "without having been declared"

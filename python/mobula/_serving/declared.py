@@ -12,6 +12,7 @@ from typing import Any
 
 from .._runtime import parcel
 from .._runtime.environment import Setup, python_version
+from .._runtime.notes import note
 from .._runtime.session import Session
 from .deployment import Deployment
 from .files import ClassFile
@@ -23,6 +24,19 @@ def declare(deployment: Deployment, request: dict[str, Any], terms: dict[str, An
     version = _version(request["target"])
     start = {**request["start"], "interface": version.interface, "declared": terms}
     deployment._ask({"Start": start}, version)
+
+
+def try_import() -> None:
+    """The main program that imports a service beside a running node."""
+    source, _, name = sys.argv[1].rpartition(":")
+    file = OwnFile(**{**ClassFile.read(source, name)._asdict(), "modules": None})
+    try:
+        file.load()
+    except (ImportError, NameError, SyntaxError):
+        raise
+    except Exception as error:
+        # The running replica may have a port or a file that the module wants. The next trial decides.
+        note(f"{source} cannot be imported beside the running node: {error!r}")
 
 
 class OwnFile(ClassFile):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Any, Callable
 
 from .._actors import state
@@ -44,6 +45,11 @@ class Calls:
     def prepare(self, number: int, values: list[Value]) -> Callable[[], Any] | Offer:
         if not self.functions:
             self.setup.check_python()
+            # Only a declared actor and its tasks have this time.
+            if sources.modules.kept_since == inf:
+                from .._actors.declared import use_own_folders
+
+                use_own_folders(self.session)
         try:
             call = sources.without_prelude(values[0][0]), values[0][1]
             (_, mode, target, name, depth), args, kwargs, slots = pickling.loads(call)

@@ -8,6 +8,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
+from urllib.error import HTTPError
 from urllib.request import urlopen
 
 from mobula._runtime.driver import find_binary
@@ -39,6 +40,14 @@ class Pod(NamedTuple):
     def get(self, path):
         with urlopen(f"http://{self.probes}{path}") as answer:
             return answer.read().decode()
+
+    def why_not_ready(self):
+        try:
+            self.get("/readyz")
+        except HTTPError as refusal:
+            return refusal.read().decode()
+        except OSError:
+            return None
 
     def ready(self):
         def is_ready():

@@ -9,7 +9,7 @@ from unittest import mock
 from urllib.request import urlopen
 
 import postgres
-from declaring import WithPods, succeeds
+from declaring import WithPods, free_port, succeeds
 from served import ask
 
 from support import PATIENCE_S, Launched, eventually, post
@@ -31,6 +31,26 @@ class Model:
 
     def prices_of_all(self):
         return mobula.get(self.prices.copy.remote())
+"""
+STOCKED = """
+import mobula
+
+class Model:
+    def __init__(self):
+        self.stock = mobula.lookup("stock")
+
+    def add(self):
+        try:
+            return mobula.get(self.stock.add_1.remote())
+        except mobula.ActorDiedError:
+            return "absent"
+"""
+HEAVY = """
+from fastapi import FastAPI
+
+weights = b"w" * ({mebibytes} << 20)
+app = FastAPI()
+app.post("/size")(lambda: len(weights) >> 20)
 """
 SUMS = """
 import mobula
@@ -202,9 +222,51 @@ class Declared(WithPods):
 
         third = start(2, "cpus=0.5")
         eventually(lambda: "another value of `cpus`" in third.log)
-        self.assertIsNone(succeeds(lambda: third.get("/readyz") or True))
+        eventually(lambda: third.why_not_ready() == "not ready: the actor stock does not start\n")
         self.run_in(second, sys.executable, "-c", "import mobula; mobula.kill(mobula.lookup('stock'))")
         self.assertEqual(add(third.ready(), 2), "1 of version 2")
+
+    def test_a_cold_start_tries_a_service_once_and_its_handle_follows_the_name_of_a_declared_actor(self):
+        def start(options, *flags):
+            files = {"model.py": STOCKED, "stock.py": STOCK.format(version=1, options=options)}
+            return self.start_pod(files, "--actor=stock.py:stock", *flags)
+
+        def add():
+            return post(f"http://127.0.0.1:{self.port}/add")
+
+        def kill():
+            self.run_in(first, sys.executable, "-c", "import mobula; mobula.kill(mobula.lookup('stock'))")
+
+        first = start("", f"--serve=model.py:Model --listen {self.port}").ready()
+        before_joining = first.log.partition("tried after this node has joined")[0]
+        self.assertNotIn("Traceback", before_joining)
+        self.assertEqual([add(), add()], ["1 of version 1", "2 of version 1"])
+        kill()
+        start("cpus=0.5").ready()
+        self.assertEqual(add(), "1 of version 1")
+        kill()
+        self.assertEqual(add(), "absent")
+        start("").ready()
+        self.assertEqual(add(), "1 of version 1")
+
+    # DK-2
+    def test_a_node_is_not_ready_if_its_application_outgrows_its_memory_but_is_if_it_is_full(self):
+        def start(mebibytes, port, *flags):
+            files = {"heavy.py": HEAVY.format(mebibytes=mebibytes), "model.py": MODEL.format(version=1)}
+            service = f"--serve=heavy.py:app --listen {port} --memory 200MiB --cpus 1"
+            return self.start_pod(files, service, "--cpus=1", *flags)
+
+        first, second = start(1, port := free_port()).ready(), start(250, port)
+        eventually(lambda: second.why_not_ready() == "not ready: the service heavy does not start\n")
+        self.assertRegex(self.run_in(first, "mobula", "services"), "does not run on node-1: .* memory")
+        self.assertEqual(post(f"http://127.0.0.1:{port}/size"), 1)
+        second.drain()
+
+        # Its port becomes free only after another service has taken its core.
+        with socket.create_server(("127.0.0.1", 0)) as taken:
+            full = start(2, taken.getsockname()[1], f"--serve=model.py:Model --listen {self.port} --cpus 1")
+            eventually(lambda: succeeds(lambda: self.version(1)))
+        self.assertIn("no room to try a replica", full.ready().log)
 
     def test_a_move_warns_of_the_timers_that_it_drops_and_of_changed_arguments_that_have_no_effect(self):
         def start(limit):

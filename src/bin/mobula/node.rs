@@ -121,6 +121,9 @@ async fn start(node: PythonNode) -> Result<Node, Fault> {
         let url = request.node.extension::<Dashboard>().and_then(|dashboard| dashboard.url());
         Ok(serde_json::json!(url).to_string())
     });
+    let tasks = tasks.on_request("declared actors", |request| async move {
+        Ok(command::declared_actors(&request.node))
+    });
     let builder = node.builder.tasks(tasks);
     Ok(if !node.is_driver {
         command::start_member(builder, node.config).await?

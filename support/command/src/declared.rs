@@ -18,6 +18,8 @@ pub struct Terms {
     pub target: String,
     /// Whether the node is large enough for a replica.
     pub fits_here: bool,
+    /// Whether the node has yet to show that a replica starts with its real demands.
+    pub needs_proof: bool,
 }
 
 /// Returns the label of all nodes that declare a service.

@@ -29,6 +29,8 @@ pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const REQUEST_ID_BYTES_MAX: usize = 128;
 
 pub(crate) type ReadyCheck = Box<dyn Fn() -> bool + Send + Sync>;
+/// Returns the answer of `/readyz` if that fails.
+pub(crate) type Refusal = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 pub(crate) struct Front {
     pub(crate) routes: Routes,
@@ -41,7 +43,7 @@ pub(crate) struct Front {
     pub(crate) proxies: Proxies,
     pub(crate) has_tls: bool,
     pub(crate) metrics: Option<Metrics>,
-    pub(crate) ready_checks: Vec<ReadyCheck>,
+    pub(crate) ready_checks: Vec<Refusal>,
     pub(crate) alive_checks: Vec<ReadyCheck>,
     pub(crate) begins_traces: bool,
     pub(crate) is_draining: AtomicBool,
@@ -105,13 +107,13 @@ impl Front {
         })
     }
 
-    pub(crate) fn readiness(&self) -> (StatusCode, &'static str) {
+    pub(crate) fn readiness(&self) -> (StatusCode, String) {
         if self.is_draining.load(Ordering::Relaxed) {
-            (StatusCode::SERVICE_UNAVAILABLE, "draining\n")
-        } else if self.ready_checks.iter().all(|is_ready| is_ready()) {
-            (StatusCode::OK, "ready\n")
+            (StatusCode::SERVICE_UNAVAILABLE, "draining\n".into())
+        } else if let Some(refusal) = self.ready_checks.iter().find_map(|check| check()) {
+            (StatusCode::SERVICE_UNAVAILABLE, refusal)
         } else {
-            (StatusCode::SERVICE_UNAVAILABLE, "not ready\n")
+            (StatusCode::OK, "ready\n".into())
         }
     }
 

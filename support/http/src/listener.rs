@@ -14,7 +14,7 @@ use crate::descriptors::Capacity;
 use crate::error::ListenError;
 use crate::files::reloaded;
 use crate::forwarded::Proxies;
-use crate::front::{Front, ReadyCheck};
+use crate::front::{Front, ReadyCheck, Refusal};
 use crate::limits::Limits;
 use crate::metrics::Metrics;
 use crate::routes::{self, Layers, Routes};
@@ -46,7 +46,7 @@ pub struct Listener {
     begins_traces: bool,
     limits: Limits,
     metrics: Option<Metrics>,
-    ready_checks: Vec<ReadyCheck>,
+    ready_checks: Vec<Refusal>,
     alive_checks: Vec<ReadyCheck>,
 }
 
@@ -182,7 +182,19 @@ impl Listener {
 
     /// Adds a condition for `/readyz`. It must not block.
     pub fn ready_when(mut self, is_ready: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        self.ready_checks.push(Box::new(is_ready));
+        self.ready_checks.push(Box::new(move || (!is_ready()).then(|| "not ready\n".into())));
+        self
+    }
+
+    /// Like [`ready_when`](Self::ready_when), with a reason that anybody may read.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub fn ready_unless(
+        mut self,
+        reason: impl Fn() -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        self.ready_checks.push(Box::new(move || reason().map(|it| format!("not ready: {it}\n"))));
         self
     }
 

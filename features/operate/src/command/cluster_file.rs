@@ -9,7 +9,8 @@ use mobula_node::check::Rehearsal;
 use serde::Deserialize;
 
 use super::declared::actor::DeclaredActor;
-use super::declared::{Declaration, drain_seconds, trial_time};
+use super::declared::trial::IMPORT_FLAG;
+use super::declared::{Declaration, drain_seconds, time_to_ready};
 use super::manifest::Pods;
 use super::service_table;
 use super::words::{parsed, values_of, without};
@@ -133,7 +134,7 @@ impl ClusterFile {
         let args = self.host_args();
         let services = Declaration::all_in(&args).unwrap_or_default();
         let closing = services.iter().map(|it| it.closing_time().as_secs()).max().unwrap_or(0);
-        let start = trial_time(&services).as_secs();
+        let start = time_to_ready(&args).as_secs();
         (start, closing + parsed::<u32>("--drain-timeout", &args).map_or(0, u64::from))
     }
 
@@ -167,6 +168,14 @@ impl ClusterFile {
         };
         let program = program.map_or_else(installed, |name| format!("./{name}"));
         format!("{}\nexec {program} {}\n", lines.join("\n"), args.join(" "))
+    }
+
+    /// Returns the script that imports what a host is to declare, if anything. It joins the running node with `import.key`.
+    pub(super) fn import_script(&self, host: &Host) -> Option<String> {
+        let flags = format!("{IMPORT_FLAG} --key=import.key --certificate=import.cert");
+        let (launch, node) = (self.launch_script(host, None), quote(&host.endpoint()));
+        (self.program.is_none() && !time_to_ready(&self.host_args()).is_zero())
+            .then(|| format!("{} {flags} --join={node} </dev/null\n", launch.trim_end()))
     }
 
     /// Returns the script that lets the copied `program` rehearse. It gets neither a key nor an address.

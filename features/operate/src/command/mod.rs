@@ -25,6 +25,9 @@ use clap::Subcommand;
 use crate::error::{Context, Result};
 /// Internals: no promise of stability.
 #[doc(hidden)]
+pub use declared::extension::declared_actors;
+/// Internals: no promise of stability.
+#[doc(hidden)]
 pub use node::{OperateArgs, start_driver, start_member, start_private};
 
 /// The subcommands, to be flattened into those of `mobula`.

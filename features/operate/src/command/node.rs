@@ -9,7 +9,9 @@ use mobula_http::Metrics;
 use mobula_node::{Node, NodeBuilder, NodeConfig};
 
 use super::declared::actor::DeclaredActor;
-use super::declared::{Declaration, extension, trial, trial_time};
+use super::declared::trial::{self, Depth};
+use super::declared::{Declaration, extension, trial_time};
+use super::run::REPLACEMENT_MARK;
 use crate::error::{OperateError, Result};
 use crate::launch::state::write_atomically;
 use crate::providers::{JsonCommand, Kubernetes, LocalProcesses, SshHosts};
@@ -35,9 +37,12 @@ pub struct OperateArgs {
     /// given more than once.
     #[arg(long = "actor", value_name = "FILE.py:NAME", help_heading = "Services", value_parser = DeclaredActor::parse)]
     actors: Vec<DeclaredActor>,
-    /// Join without first loading each service and actor on trial. A bad version then does not stop its rollout.
+    /// Join without first loading each service and actor on trial, and start no temporary replica. A bad version then does not stop its rollout.
     #[arg(long, help_heading = "Services")]
     no_trial: bool,
+    /// Import the services and actors, decode the checkpoints of the cluster, and exit.
+    #[arg(long, hide = true)]
+    only_import: bool,
     /// Refuse the programs of `mobula submit`.
     #[arg(long)]
     no_jobs: bool,
@@ -79,7 +84,7 @@ impl OperateArgs {
         self.services().iter().map(Declaration::to_words).collect()
     }
 
-    /// Loads each actor and each service once that a node with this Python and these settings could run. The nodes of
+    /// Loads each actor and each service once that a node with this Python and these settings could run. The first nodes of
     /// `mobula run` skip that, since they all have the same files.
     ///
     /// # Errors
@@ -87,12 +92,19 @@ impl OperateArgs {
     pub async fn try_services(&self, python: &Path, config: &NodeConfig) -> Result<()> {
         let services = self.services();
         Declaration::check_distinct(&services).map_err(OperateError::new)?;
-        let is_local =
-            ["MOBULA_STATE", "MOBULA_DIR"].iter().all(|it| NodeConfig::variable(it).is_some());
-        if (services.is_empty() && self.actors.is_empty()) || self.no_trial || is_local {
-            return Ok(());
+        let dir = NodeConfig::variable("MOBULA_STATE").and(NodeConfig::variable("MOBULA_DIR"));
+        let is_among_first =
+            dir.is_some_and(|dir| !Path::new(&dir).join(REPLACEMENT_MARK).exists());
+        let depth = if self.only_import { Depth::Import } else { Depth::Start };
+        if (services.is_empty() && self.actors.is_empty()) || self.no_trial || is_among_first {
+            services.iter().for_each(Declaration::accept_as_proven);
+        } else {
+            Box::pin(trial::run(&services, &self.actors, python, config, depth)).await?;
         }
-        Box::pin(trial::run(&services, &self.actors, python, config)).await
+        if self.only_import {
+            std::process::exit(0);
+        }
+        Ok(())
     }
 
     /// Adds the services, jobs and the autoscaler, and lets the Python programs beside the launcher find the node.
@@ -100,6 +112,9 @@ impl OperateArgs {
     /// # Errors
     /// Fails if the provider does not fit the launcher.
     pub fn apply(&self, builder: NodeBuilder) -> Result<NodeBuilder> {
+        if self.only_import {
+            return Err(OperateError::new("a node with `--cpus 0` runs no Python"));
+        }
         let builder = self.autoscaler()?.into_iter().fold(builder, NodeBuilder::autoscale);
         let builder = extension::add(builder, &self.services(), &self.actors);
         if let Some(dir) = NodeConfig::variable("MOBULA_DIR") {

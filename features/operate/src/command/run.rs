@@ -1,5 +1,7 @@
 //! `mobula run`: several nodes of one program on this machine.
 
+mod restart;
+
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -20,6 +22,7 @@ use mobula_http::shutdown_signal;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
+use self::restart::Release;
 use super::cluster_file::{ClusterFile, JOURNAL_VARIABLE};
 use super::connect::observe;
 use super::render::{self, note};
@@ -30,6 +33,8 @@ use crate::launch::local;
 use crate::launch::state::StateDir;
 use crate::launch::subprocess::exit_code;
 
+/// The file in the directory of a node that replaces another one.
+pub(super) const REPLACEMENT_MARK: &str = "replacement";
 const FIRST: &str = "node-1";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// After this time without a node, the user gets a hint.
@@ -59,6 +64,10 @@ pub struct RunArgs {
     /// The file that declares the services, models, workflows and streams.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// Replaces the nodes of the `mobula run` that is running, one at a time, with this file or program. It stops
+    /// at the first node that does not become ready, and takes that one back.
+    #[arg(long, conflicts_with_all = ["nodes", "dashboard", "allow_host", "listen"])]
+    restart: bool,
     /// The program and its arguments: `mobula node`, or one that calls `Node::from_env()`.
     #[arg(required_unless_present = "file", trailing_var_arg = true, value_name = "PROGRAM")]
     command: Vec<OsString>,
@@ -82,8 +91,13 @@ pub(super) async fn run(mut args: RunArgs) -> Result<ExitCode> {
     if let Some(file) = args.file.as_deref().map(ClusterFile::load).transpose()? {
         (args.command, args.env) = (file.local_command(&args.command)?, file.env);
     }
+    if args.restart {
+        return restart::request(&args).await.map(|()| ExitCode::SUCCESS);
+    }
     let (state, _lock) = StateDir::claim(&args.state)?;
     clear(&state)?;
+    // There is one only if an earlier launcher has ended before reading it.
+    let _ = restart::take_request(&state);
     let _journal = JournalNote::write(&state, &args).context(state.path.display())?;
     let mut launcher = Launcher {
         state,
@@ -112,37 +126,49 @@ pub(super) async fn run(mut args: RunArgs) -> Result<ExitCode> {
 
 impl Launcher {
     async fn supervise(&mut self, args: &RunArgs) -> Result<()> {
-        self.spawn(FIRST.into(), 1, args)?;
-        self.await_first().await?;
-        for number in 2..=args.nodes {
-            self.spawn(format!("node-{number}"), number, args)?;
+        let mut releases = vec![Release::of(args)?; args.nodes.into()];
+        for (number, release) in (1..).zip(&releases) {
+            let name = format!("node-{number}");
+            self.children.push((name.clone(), self.spawn(&name, number, release, args)?));
+            if name == FIRST {
+                self.await_first().await?;
+            }
         }
         let hosts = args.allow_host.clone();
         let dashboard = tokio::spawn(serve_dashboard(self.state.clone(), args.dashboard, hosts));
         // Nodes that an autoscaler has added are no children.
         let has_nodes =
             |state: &StateDir| is_leaderless(state) && !local::running(state).is_empty();
+        let mut is_announced = !is_leaderless(&self.state);
         while !self.is_over && (!self.children.is_empty() || has_nodes(&self.state)) {
             self.poll().await;
+            let is_ready =
+                |number| self.state.node_dir(&format!("node-{number}")).join("ready").exists();
+            if !is_announced && (1..=args.nodes).all(is_ready) {
+                is_announced = true;
+                note("all nodes are ready");
+            }
+            if let Some(release) = restart::take_request(&self.state) {
+                self.restart(release, &mut releases, args).await;
+            }
         }
         dashboard.abort();
         Ok(())
     }
 
-    fn spawn(&mut self, name: String, number: impl ToString, args: &RunArgs) -> Result<()> {
+    fn spawn(&self, name: &str, number: u16, release: &Release, args: &RunArgs) -> Result<Child> {
+        let (program, arguments) = (&release.command[0], &release.command[1..]);
         // `VENV/bin/mobula run -- mobula node` means this program, even if it is not on the PATH.
-        let this =
-            std::env::current_exe().ok().filter(|this| this.file_name() == Some(&args.command[0]));
-        let mut command = Command::new(this.as_deref().unwrap_or_else(|| args.command[0].as_ref()));
-        command.args(&args.command[1..]).envs(&args.env).env("MOBULA_FIRST", FIRST);
+        let this = std::env::current_exe().ok().filter(|this| this.file_name() == Some(program));
+        let mut command = Command::new(this.as_deref().unwrap_or_else(|| program.as_ref()));
+        command.args(arguments).envs(&release.env).env("MOBULA_FIRST", FIRST);
+        command.current_dir(&release.directory);
         command.env("MOBULA_LISTEN", SocketAddr::new(args.listen, 0).to_string());
         command.env("MOBULA_NUMBER_ON_HOST", number.to_string());
         command.envs(
             ["MOBULA_NODES", "MOBULA_NODES_ON_HOST"].map(|name| (name, args.nodes.to_string())),
         );
-        let child = local::spawn(&self.state, &name, command)?;
-        self.children.push((name, child));
-        Ok(())
+        local::spawn(&self.state, name, command)
     }
 
     async fn await_first(&mut self) -> Result<()> {

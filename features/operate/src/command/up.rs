@@ -1,7 +1,7 @@
 //! `mobula up` and `mobula down`: a cluster on hosts that are reached by ssh.
 //!
-//! `up` first copies the files to all hosts, and touches no node until that has succeeded. It then starts
-//! the new nodes together, and replaces the running ones one at a time. If a replacement does not start,
+//! `up` first copies the files to all hosts and imports the code there, and touches no node until that has succeeded. It then
+//! starts the new nodes together, and replaces the running ones one at a time. If a replacement does not become ready,
 //! that node goes back to its previous version, and the later ones are left alone. `tests/ssh.sh` tries
 //! this against real ssh servers.
 //!
@@ -10,6 +10,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -25,6 +26,8 @@ use crate::launch::ssh::{HOSTS_AT_A_TIME, RemoteNode};
 use crate::launch::state::{CERTIFICATE_LIFETIME, StateDir, write_atomically};
 
 const NODE_SCRIPT: &str = include_str!("../../assets/node.sh");
+/// The lifetime of the certificate with which a host reads the checkpoints. The key is deleted afterwards.
+const IMPORT_LIFETIME: Duration = Duration::from_secs(86_400);
 
 /// The arguments of `mobula up` and `mobula down`.
 #[derive(Debug, Args)]
@@ -39,7 +42,8 @@ pub struct UpArgs {
     /// their hosts.
     #[arg(long)]
     restart: bool,
-    /// Deploys a new program even if `mobula check` finds that something would be refused or lost.
+    /// Deploys a new program even if `mobula check` finds that something would be refused or lost, and
+    /// Python code without first importing it on the hosts.
     #[arg(long, conflicts_with = "texts")]
     no_check: bool,
     #[command(flatten)]
@@ -155,6 +159,10 @@ impl Deployment {
             && let Some(node) = nodes_that_need(Step::Update).next()
         {
             self.check(node).await?;
+            // A drain moves work to other hosts, which may load their new files for it.
+            let updated = self.file.hosts.iter().zip(&hosts).filter(|it| it.1.1 == Step::Update);
+            let imports = stream::iter(updated).map(|(host, (node, _))| self.import(host, node));
+            imports.buffered(HOSTS_AT_A_TIME).try_collect::<()>().await?;
         }
         // An autoscaler may start a spare at once, but must not get an update that has yet to succeed.
         let spares: Vec<_> = nodes_that_need(Step::StandBy).collect();
@@ -164,16 +172,19 @@ impl Deployment {
         // A node waits for the others, so all are started before the first is waited for.
         let launches = stream::iter(nodes_that_need(Step::Start)).map(launch);
         combine_errors(launches.buffered(HOSTS_AT_A_TIME).collect().await)?;
-        let starts = stream::iter(nodes_that_need(Step::Start)).map(|node| self.await_start(node));
-        combine_errors(starts.buffered(HOSTS_AT_A_TIME).collect().await)?;
+        self.await_starts(nodes_that_need(Step::Start).collect()).await?;
         for node in nodes_that_need(Step::Update) {
             self.update(node).await?;
         }
         if is_update {
             stand_by(&spares).await?;
         }
-        for node in nodes_that_need(Step::Keep) {
-            self.save_address(node, &node.run("cat address", &[]).await?)?;
+        // An earlier run may have left a node that is not ready.
+        let kept = stream::iter(nodes_that_need(Step::Keep));
+        let mut kept =
+            kept.map(async |it| (it, it.control("await").await)).buffered(HOSTS_AT_A_TIME);
+        while let Some((node, address)) = kept.next().await {
+            self.save_address(node, &address?)?;
             note(&format!("{}: up to date", node.name));
         }
         if self.program.is_none() && nodes_that_need(Step::Keep).next().is_some() {
@@ -222,6 +233,30 @@ impl Deployment {
             return Err(OperateError::new(
                 "no node was replaced: change the program, or name what you mean to change with --accept",
             ));
+        }
+        Ok(())
+    }
+
+    /// Imports the declared code on a host and decodes the checkpoints with it, without disturbing its node.
+    async fn import(&self, host: &Host, node: &RemoteNode) -> Result<()> {
+        let Some(script) = self.file.import_script(host) else { return Ok(()) };
+        let identity = Identity::generate();
+        let certificate = self.state.cluster_key()?.admit(identity.peer_key(), IMPORT_LIFETIME);
+        upload(node, "import.key", &identity.secret()).await?;
+        upload(node, "import.cert", &certificate.to_text()).await?;
+        // An earlier release does not know the flag, and exits with 2.
+        let run = "status=0; sh -s 2>&1 || status=$?; rm -f import.*; echo; echo $status";
+        match node.run(run, script.as_bytes()).await?.rsplit_once('\n') {
+            Some((said, "1")) => {
+                note(said.trim());
+                return Err("its new code does not load, so no node was replaced")
+                    .context(&node.name);
+            }
+            Some((said, status)) if status != "0" => {
+                let cause = said.lines().next().unwrap_or_default();
+                note(&format!("{}: its new code is not checked: {cause}", node.name));
+            }
+            _ => {}
         }
         Ok(())
     }
@@ -281,6 +316,15 @@ impl Deployment {
         self.await_start(node).await
     }
 
+    /// A node can fail for want of another that is still loading, so it gets one more attempt after all the others.
+    async fn await_starts(&self, nodes: Vec<&RemoteNode>) -> Result<()> {
+        let starts =
+            stream::iter(nodes).map(async |it| self.await_start(it).await.err().map(|_| it));
+        let failed: Vec<_> = starts.buffered(HOSTS_AT_A_TIME).collect().await;
+        let starts = stream::iter(failed.into_iter().flatten()).map(|node| self.await_start(node));
+        combine_errors(starts.buffered(HOSTS_AT_A_TIME).collect().await)
+    }
+
     async fn await_start(&self, node: &RemoteNode) -> Result<()> {
         let address = node.control("await").await?;
         note(&format!("{}: started", node.name));
@@ -294,7 +338,8 @@ impl Deployment {
         if let Err(error) = self.start(node).await {
             note(&error.to_string());
             node.run("sh ./node.sh stop; mv launch.previous launch.next", &[]).await?;
-            self.start(node).await?;
+            let lost = "the update was stopped, and the previous version is not ready either";
+            self.start(node).await.context(lost)?;
             return Err("the update was stopped, and this node runs its previous version")
                 .context(&node.name);
         }

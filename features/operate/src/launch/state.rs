@@ -7,8 +7,9 @@
 //! revoked          the revocation list of `mobula revoke --invitation`
 //! kubernetes       the name of the objects of `mobula manifest`
 //! POD.key          the key of a pod, and beside it POD.commands, the invitation for its commands
+//! restart.*        the request of `mobula run --restart`, its lock and its answer
 //! nodes/NAME/      address; python, if it runs `mobula node`; for a local node also node.key,
-//!                  node.cert, log, pid and lock
+//!                  node.cert, log, pid, lock, replacement, and ready or problem and failed
 //! ```
 
 use std::fs::{self, File};

@@ -5,7 +5,7 @@ use mobula_actors::{Fault, protocol};
 use mobula_command::declared::{ALL_SERVICES, version_label};
 use mobula_net::Verb;
 use mobula_node::check::{Description, Effect, Finding};
-use mobula_node::{Extension, NodeBuilder, WeakNode};
+use mobula_node::{Extension, Node, NodeBuilder, WeakNode};
 use serde::{Deserialize, Serialize};
 
 use super::actor::DeclaredActor;
@@ -46,6 +46,14 @@ pub(in crate::command) fn add(
     labels.extend(actors.iter().map(DeclaredActor::label));
     let builder = labels.into_iter().fold(builder, NodeBuilder::label);
     builder.with(Declarations { services: services.to_vec(), actors: actors.to_vec() })
+}
+
+/// Returns the file and the name of each actor that a node declares, as JSON.
+#[must_use]
+pub fn declared_actors(node: &Node) -> String {
+    let declarations = node.extension::<Declarations>();
+    let actors = declarations.iter().flat_map(|it| &it.actors);
+    serde_json::json!(Vec::from_iter(actors.map(|it| [&it.source, &it.name]))).to_string()
 }
 
 impl Extension for Declarations {

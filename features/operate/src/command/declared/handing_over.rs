@@ -8,7 +8,8 @@ use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{ExponentialBackoff, Fault, SpawnBoxed};
 use mobula_command::declared::Terms;
 use mobula_environments::{Python, script};
-use mobula_node::{Entrance, Node, WeakNode};
+use mobula_node::{Entrance, Node, Obstacle, WeakNode};
+use parking_lot::Mutex;
 use tokio::process::Command;
 use tokio::runtime::Handle;
 
@@ -24,9 +25,9 @@ const BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_secs(2), Duration::from_secs(120));
 
 /// Keeps the node from being ready until it is closed, also if other services listen already.
-#[derive(Default)]
 struct PendingDeclaration {
     is_closed: AtomicBool,
+    obstacle: Mutex<Obstacle>,
 }
 
 impl Entrance for PendingDeclaration {
@@ -41,6 +42,10 @@ impl Entrance for PendingDeclaration {
     fn close(&self) -> BoxFuture<'_, ()> {
         self.is_closed.store(true, Ordering::Relaxed);
         Box::pin(async {})
+    }
+
+    fn obstacle(&self) -> Option<Obstacle> {
+        Some(self.obstacle.lock().clone())
     }
 }
 
@@ -75,7 +80,12 @@ fn apply(
             "a node with `--cpus 0` runs no Python, so it cannot declare a service or an actor",
         )
     })?;
-    let pending = Arc::new(PendingDeclaration::default());
+    let subject = match &service {
+        Some(name) => format!("the service {name}"),
+        None => format!("the actor {}", actor.as_deref().unwrap_or_default()),
+    };
+    let obstacle = Obstacle::new(subject).into();
+    let pending = Arc::new(PendingDeclaration { is_closed: false.into(), obstacle });
     node.add_entrance(pending.clone());
     let node = node.downgrade();
     Handle::current().spawn_boxed(async move {
@@ -85,6 +95,7 @@ fn apply(
         {
             pause = BACKOFF.pause_after(pause);
             tracing::error!(target: "mobula::serve", service, declared_actor = actor, %error, ?pause, "cannot apply the declaration, and will try again");
+            pending.obstacle.lock().note(Some(error.to_string()));
             tokio::time::sleep(pause).await;
         }
         pending.close().await;
@@ -108,7 +119,9 @@ async fn labels_once_joined(node: &WeakNode) -> Option<Vec<String>> {
 fn serving(declaration: &Declaration, labels: &[String]) -> Result<Command> {
     let Declaration { target, command, flags, .. } = declaration;
     let target = target.clone().or_else(|| command.first().cloned()).unwrap_or_default();
-    let terms = Terms { target, fits_here: trial::fits_here(declaration, labels) };
+    let fits_here = trial::fits_here(declaration, labels);
+    let needs_proof = fits_here && !declaration.is_proven.load(Ordering::Relaxed);
+    let terms = Terms { target, fits_here, needs_proof };
     let more = vec!["--detach".into(), format!("--label={}", declaration.label())];
     let mut command = mobula(&declaration.words([flags.clone(), more].concat()))?;
     command.env(TERMS_VARIABLE, serde_json::json!(terms).to_string());

@@ -10,6 +10,8 @@ mod handing_over;
 pub(super) mod trial;
 
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Parser;
@@ -46,6 +48,8 @@ pub(super) struct Declaration {
     command: Vec<String>,
     pub(super) demand: Demand,
     pub(super) port: u16,
+    /// Whether its node needs no further replica to show that it works. Clones share this.
+    is_proven: Arc<AtomicBool>,
 }
 
 /// What tells one version of a declaration from another. The version is the hash of its JSON, as in 0.5.0.
@@ -156,6 +160,10 @@ impl Declaration {
         }
     }
 
+    pub(super) fn accept_as_proven(&self) {
+        self.is_proven.store(true, Ordering::Relaxed);
+    }
+
     pub(super) fn has_tokens(&self) -> bool {
         values_of("--tokens", &self.flags).next().is_some()
     }
@@ -203,6 +211,7 @@ impl Declaration {
             flags: without(&["--name"], flags),
             target,
             command,
+            is_proven: Arc::default(),
         })
     }
 
@@ -254,6 +263,13 @@ pub(super) fn drain_seconds(services: &[Declaration]) -> Option<u64> {
 /// Returns the longest time for which a node loads services before it joins.
 pub(super) fn trial_time(services: &[Declaration]) -> Duration {
     services.iter().map(Declaration::start_timeout).sum()
+}
+
+/// Returns the longest time that the declarations among the arguments of a node add to its start. Each may load on
+/// trial, as a regular replica, and as a temporary one.
+pub(super) fn time_to_ready(args: &[String]) -> Duration {
+    let actors = values_of("--actor", args).map(|_| seconds(START_TIMEOUT_S)).sum::<Duration>();
+    3 * trial_time(&Declaration::all_in(args).unwrap_or_default()) + actors
 }
 
 /// Returns this program as a command that cannot take the place of its node.

@@ -3,10 +3,11 @@
 //! - **TY-1** A node whose files cannot be served never joins, so it gets no work and stops a rollout.
 //!
 //! Code that uses Mobula joins the cluster as a script would, with the key of the node; see
-//! `python/mobula/_runtime/trial.py`.
+//! `python/mobula/_runtime/trial.py`. A trial reserves nothing, so it proves only a service that has no demands.
 
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use mobula_decisions::placement::{Capacity, Device, host};
 use mobula_environments::script;
@@ -21,13 +22,24 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use super::actor::DeclaredActor;
 use super::{Declaration, NEEDS, beside_the_node, mobula};
 use crate::command::render::note;
-use crate::command::words::{counters, parsed, without};
+use crate::command::words::{counters, parsed, values_of, without};
 use crate::error::{Context, OperateError, Result};
 
 /// The variable with the folder that tells a trial how to join.
 const FOLDER_VARIABLE: &str = "MOBULA_TRIAL";
-/// A trial creates this file there if it needs a cluster and finds none.
+/// A trial creates this file there if it needs a cluster or an actor that does not run yet. It then waits for its end.
 const ALONE_FILE: &str = "alone";
+const ALONE_INTERVAL: Duration = Duration::from_millis(50);
+/// The flag of `mobula node` for [`Depth::Import`].
+pub(in crate::command) const IMPORT_FLAG: &str = "--only-import";
+
+/// How much a trial does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::command) enum Depth {
+    /// It imports the code and decodes the checkpoints, beside a node that still has the machine.
+    Import,
+    Start,
+}
 
 /// Tries the actors, and the services that a node with these settings could run, one at a time.
 pub(in crate::command) async fn run(
@@ -35,14 +47,18 @@ pub(in crate::command) async fn run(
     actors: &[DeclaredActor],
     python: &Path,
     config: &NodeConfig,
+    depth: Depth,
 ) -> Result<()> {
     let folder = folder_for(config).context("cannot prepare the trial")?;
     let try_all = async {
         for actor in actors {
-            try_actor(actor, python, folder.path()).await?;
+            try_actor(actor, python, folder.path(), depth).await?;
         }
         for service in services.iter().filter(|service| fits_here(service, &config.labels)) {
-            try_one(service, python, folder.path()).await?;
+            match depth {
+                Depth::Import => import(service, python, folder.path()).await?,
+                Depth::Start => try_one(service, python, folder.path()).await?,
+            }
         }
         Ok(())
     };
@@ -58,11 +74,17 @@ pub(super) fn fits_here(service: &Declaration, labels: &[String]) -> bool {
     is_labelled && capacity().fits(&service.demand)
 }
 
-async fn try_actor(actor: &DeclaredActor, python: &Path, folder: &Path) -> Result<()> {
+async fn try_actor(
+    actor: &DeclaredActor,
+    python: &Path,
+    folder: &Path,
+    depth: Depth,
+) -> Result<()> {
     let DeclaredActor { source, name } = actor;
-    note(&format!("constructing the actor {name} on trial, before this node joins"));
+    let step = if depth == Depth::Start { "constructing" } else { "importing" };
+    note(&format!("{step} the actor {name} on trial, before this node joins"));
     let mut command = beside_the_node(script(python, "mobula._actors.declared:try_out").into());
-    command.args([source, name]).arg(folder).env_remove("MOBULA_SOCKET");
+    command.args([source, name]).arg(folder).arg(step).env_remove("MOBULA_SOCKET");
     command.env("MOBULA_BINARY", std::env::current_exe().context("cannot find this program")?);
     let status = command.status().await.context("cannot run Python")?;
     status.success().then_some(()).ok_or_else(|| {
@@ -71,6 +93,28 @@ async fn try_actor(actor: &DeclaredActor, python: &Path, folder: &Path) -> Resul
              the lines above have the cause"
         ))
     })
+}
+
+async fn import(service: &Declaration, python: &Path, folder: &Path) -> Result<()> {
+    // A module can load its model as it is imported, for which the running node may leave no room.
+    let is_large = service.demand.gpu_milli > 0 || service.demand.memory_bytes > 0;
+    let Some(target) = service.target.as_ref().filter(|_| !is_large) else { return Ok(()) };
+    let mut command = beside_the_node(script(python, "mobula._serving.declared:try_import").into());
+    command.envs(values_of("--env", &service.flags).filter_map(|it| it.split_once('=')));
+    command.arg(target).env(FOLDER_VARIABLE, folder).env_remove("MOBULA_SOCKET");
+    command.env("MOBULA_BINARY", std::env::current_exe().context("cannot find this program")?);
+    let status = tokio::select! {
+        status = command.status() => status.context("cannot run Python")?,
+        () = left_alone(folder) => return Ok(()),
+    };
+    let failure = format!("the service {} cannot be imported here ({status})", service.name);
+    status.success().then_some(()).ok_or_else(|| OperateError::new(failure))
+}
+
+async fn left_alone(folder: &Path) {
+    while std::fs::remove_file(folder.join(ALONE_FILE)).is_err() {
+        tokio::time::sleep(ALONE_INTERVAL).await;
+    }
 }
 
 async fn try_one(service: &Declaration, python: &Path, folder: &Path) -> Result<()> {
@@ -89,27 +133,42 @@ async fn try_one(service: &Declaration, python: &Path, folder: &Path) -> Result<
     let mut child = command.spawn().context("cannot run this program")?;
     let output = child.stdout.take().ok_or_else(|| OperateError::new("the trial has no output"))?;
     let mut lines = BufReader::new(output).lines();
-    let mut has_loaded = false;
-    while let Ok(Some(line)) = lines.next_line().await {
-        if line.starts_with("listening on") && !std::mem::replace(&mut has_loaded, true) {
-            // It may have ended already. Its memory must be free before the node offers it.
-            let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-            let _ = pid.map(|pid| kill_process(pid, Signal::TERM));
+    let listens = async {
+        while let Ok(Some(line)) = lines.next_line().await {
+            if line.starts_with("listening on") {
+                return true;
+            }
         }
+        false
+    };
+    let has_loaded = tokio::select! {
+        has_loaded = listens => Some(has_loaded),
+        () = left_alone(folder) => None,
+    };
+    if has_loaded != Some(false) {
+        // It may have ended already. Its memory must be free before the node offers it.
+        let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        let _ = pid.map(|pid| kill_process(pid, Signal::TERM));
     }
+    while let Ok(Some(_)) = lines.next_line().await {}
     let status = child.wait().await.context("cannot wait for the trial")?;
-    if std::fs::remove_file(folder.join(ALONE_FILE)).is_ok() && !has_loaded {
-        note(&format!(
-            "the service {name} needs the cluster or one of its actors, which does not run yet, so its failure does not count"
-        ));
-        return Ok(());
+    let demand = &service.demand;
+    match has_loaded {
+        Some(false) => {
+            return Err(OperateError::new(format!(
+                "the service {name} cannot be loaded here ({status}), so this node does not join: the \
+                 lines above have the cause"
+            )));
+        }
+        Some(true) if (demand.cpu_milli, demand.gpu_milli, demand.memory_bytes) == (0, 0, 0) => {
+            service.accept_as_proven();
+        }
+        Some(true) => {}
+        None => note(&format!(
+            "the service {name} needs the cluster or an actor that does not run yet, so it is tried after this node has joined"
+        )),
     }
-    has_loaded.then_some(()).ok_or_else(|| {
-        OperateError::new(format!(
-            "the service {name} cannot be loaded here ({status}), so this node does not join: the \
-             lines above have the cause"
-        ))
-    })
+    Ok(())
 }
 
 /// Returns a folder with the seeds, the key and the certificate. The key is copied, because a node writes beside it.

@@ -4,12 +4,14 @@
 //! nodes therefore replaces the service. Only the number of replicas is shared, and the holder of a [`role`] sets that.
 //!
 //! - **DK-1** No setting of one node's declaration is ever applied to the listener of another.
-//! - **DK-2** A node is not ready until it listens, and either runs a replica or the service has its least number of them.
+//! - **DK-2** A node is not ready until it listens, has a [`proof`] of its release, and either runs a replica or the service
+//!   has its least number of them.
 //!   It then stays ready, since one service that fails must not take the others out of a load balancer. For the same reason it
 //!   does not wait for a service that only other nodes can run, as long as some node can.
 //! - **DK-3** A service stops when the last node that declares it is drained, since its replicas cannot move.
 
 pub(super) mod offers;
+mod proof;
 mod role;
 mod routes;
 
@@ -22,7 +24,7 @@ use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{ExponentialBackoff, Fault, SpawnBoxed};
 use mobula_command::declared::{Terms, declared_by, service_label, version_label_of, version_of};
 use mobula_node::roles::Roles;
-use mobula_node::{Entrance, Node, NodeBuilder, WeakNode, extension};
+use mobula_node::{Entrance, Node, NodeBuilder, Obstacle, WeakNode, extension};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -37,6 +39,7 @@ use super::keeper::message::{NodeDeclaration, Order};
 use super::keeper::{KeptService, ServiceKeeper, nodes};
 use crate::control::home::is_leaving;
 use crate::control::version::StoredSpec;
+use crate::error::ServiceError;
 use crate::limits::SCALING_INTERVAL;
 use crate::serving::Serving;
 
@@ -53,7 +56,7 @@ pub(super) struct DeclaredService {
     terms: Terms,
     spec: StoredSpec,
     node: WeakNode,
-    problem: Mutex<Option<String>>,
+    problem: Mutex<Obstacle>,
     is_ready: AtomicBool,
     /// A node that shuts down closes its ports before it tells the others.
     is_closing: AtomicBool,
@@ -88,7 +91,8 @@ pub(super) async fn declare(
     let label =
         node.members().first().and_then(|own| version_label_of(own, &plan.name)).map(str::to_owned);
     let spec = code.version_on(&plan, label)?.store(node)?;
-    let (problem, is_ready, is_closing) = Default::default();
+    let problem = Obstacle::new(format!("the service {}", plan.name)).into();
+    let (is_ready, is_closing) = Default::default();
     let service = Arc::new(DeclaredService {
         plan,
         code,
@@ -133,7 +137,7 @@ impl DeclaredService {
             interface: self.plan.interface,
             target: self.terms.target.clone(),
             range: self.plan.settings.range(),
-            problem: self.problem.lock().clone(),
+            problem: self.problem.lock().cause.clone(),
         }
     }
 
@@ -170,13 +174,18 @@ impl DeclaredService {
 
     /// Returns when the service has stopped.
     async fn run(&self, keeper: &ServiceKeeper) -> Result<(), Fault> {
+        let turn = proof::hold_off(self).await;
         let kept = keeper.add_declared(self)?;
         let started = tokio::select! {
             started = kept.start_or_join() => started,
             never = self.leave_first_start_to_others() => match never {},
         };
-        // DK-2.
-        self.is_ready.fetch_or(started.is_err() && !self.terms.fits_here, Ordering::Relaxed);
+        drop(turn);
+        // DK-2. Only the replicas are left to others, and not the listener.
+        let of_replicas = ServiceError::Start(String::new()).to_string();
+        let lacks_replicas =
+            started.as_ref().is_err_and(|it| it.to_string().contains(&of_replicas));
+        self.is_ready.fetch_or(lacks_replicas && !self.terms.fits_here, Ordering::Relaxed);
         let deployment = started?;
         self.set_problem(None);
         let serve = async {
@@ -206,24 +215,28 @@ impl DeclaredService {
     /// DK-2.
     async fn become_ready(&self, deployment: &Deployment) {
         role::take(self).await;
+        if self.terms.needs_proof && !self.is_ready() {
+            proof::obtain(self, deployment).await;
+        }
         while !self.is_ready() {
-            let is_ready = match self.terms.fits_here {
-                true => self.has_replicas(deployment).await,
-                false => self.may_leave_replicas_to_others(),
-            };
+            if !self.has_node_for_replicas() {
+                sleep(BACKOFF.pause(0)).await;
+                continue;
+            }
+            let is_ready = !self.terms.fits_here || self.has_replicas(deployment).await;
             self.is_ready.fetch_or(is_ready, Ordering::Relaxed);
             sleep(SCALING_INTERVAL).await;
         }
     }
 
     /// A rollout must not go on while it replaces the nodes with replicas by nodes that can run none.
-    fn may_leave_replicas_to_others(&self) -> bool {
+    fn has_node_for_replicas(&self) -> bool {
         let Some(node) = self.node.upgrade() else { return false };
         let (label, members) = (service_label(&self.plan.name), node.members());
         let mut declarers = members.iter().filter(|it| it.stays() && it.labels.contains(&label));
         let is_rollout = declarers.any(|it| version_of(it, &self.plan.name) != Some(&self.version));
         let may = !is_rollout || extension::could_hold(&node, &self.plan.needs.demand());
-        let problem = "no node that declares it has the labels and the size for a replica, so this node is not ready";
+        let problem = "no node that declares it has the labels and the size for a replica";
         self.set_problem((!may).then(|| problem.to_owned()));
         may
     }
@@ -254,7 +267,7 @@ impl DeclaredService {
         if let Some(serving) = self.node.upgrade().and_then(|node| node.extension::<Serving>()) {
             serving.set_problem(&self.plan.name, problem.clone());
         }
-        *self.problem.lock() = problem;
+        self.problem.lock().note(problem);
     }
 }
 
@@ -270,5 +283,9 @@ impl Entrance for DeclaredService {
     fn close(&self) -> BoxFuture<'_, ()> {
         self.is_closing.store(true, Ordering::Relaxed);
         Box::pin(async {})
+    }
+
+    fn obstacle(&self) -> Option<Obstacle> {
+        Some(self.problem.lock().clone())
     }
 }
