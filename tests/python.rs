@@ -64,7 +64,7 @@ mod features {
         test_agents_contexts test_agents_openai test_agents_pydantic test_asgi test_chat test_crash_test
         test_annotations test_attributes test_changed_classes test_generated_values
         test_combining test_dashboard test_dask test_data test_data_rows test_data_types test_declared
-        test_declared_changes
+        test_declared_changes test_deploys
         test_channels test_task_channels test_drivers test_entities
         test_environments test_joblib test_launched test_libraries test_llama test_llm test_manual
         test_keyed_journal test_lakes

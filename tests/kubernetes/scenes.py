@@ -225,6 +225,24 @@ def database_outage() -> None:
     assert python_in("shop-1", finish) == "yes"
 
 
+def outgrown_memory() -> None:
+    """The trial reserves nothing and passes, so only a replica with the real demands shows the fault."""
+    before = ready_pods()
+    del before["shop-2"]
+    with Load():
+        service = "memory = '100MiB'\nargs = { variant = 'x', mebibytes = 200 }"
+        apply(PROGRAM, "shop", "shop:2", service=service)
+        eventually(
+            "the first pod says why it is not ready",
+            lambda: re.search("does not run on shop-2: .*memory", kubectl("exec shop-0 -- mobula services")),
+        )
+        assert ready_pods() == before
+        assert {weights for weights, _, _ in replicas()} == {"2"}
+        apply(PROGRAM, "shop", "shop:2")
+        kubectl("delete pod shop-2 --ignore-not-found")
+        await_rollout()
+
+
 def half_a_pod() -> None:
     """The new pods have no memory for a second replica, and no `memory` says so."""
     roll_out("a", "args = { variant = 'a', mebibytes = 520 }")
@@ -266,6 +284,7 @@ def main(*chosen: str) -> None:
             removed_service,
             training,
             database_outage,
+            outgrown_memory,
             half_a_pod,
             full_gpus,
         )
