@@ -29,7 +29,7 @@ def declare(deployment: Deployment, request: dict[str, Any], terms: dict[str, An
 def try_import() -> None:
     """The main program that imports a service beside a running node."""
     source, _, name = sys.argv[1].rpartition(":")
-    file = OwnFile(**{**ClassFile.read(source, name)._asdict(), "modules": None})
+    file = OwnFile(source, name, (), None)
     try:
         file.load()
     except (ImportError, NameError, SyntaxError):
