@@ -167,6 +167,8 @@ class Deploys(WithPods):
     def changed(self, running, release, fields, is_good):
         """Each release has a folder of its own, unless its files are changed in place."""
         home = running["home"] if "in place" in fields else release
+        # Any new process sees the files of its host, so a refusal cannot hide those that do load.
+        release = running["release"] if "in place" in fields and not is_good else release
         declared = {**self.first, "release": release, "home": home}
         for field in fields:
             value = CHANGES[field][not is_good]
