@@ -87,11 +87,33 @@ class Exact(TestCase):
             """select g, max(date '2020-01-01'), $$a * b$$ from t o
                where cents * units >= (select max(cents * units) from t where g = o.g)
                group by g order by g;""",
+            r"""select sum(cents) filter (where DATE'2020-01-01' > DATE'2020-01-02' or tiny > 0),
+                   sum(short) filter (where E'it''s \n' = $a$ ) ' $a$ or tiny > 0),
+                   max(cents * cents) > 3000000000
+               from t""",
+            "select g, max(double) over w, min(single) over w from t window w as (partition by g) order by 1",
+            "select sum(distinct g) over (order by g rows 1 preceding) s from t group by g order by s",
+            "select max(tiny) from (select double as tiny, g from t) group by g order by g",
         ]:
             with self.subTest(query):
                 self.assertEqual(
                     rows_of(mobula.sql(query, t=mobula.from_arrow(table))), exactly(query, table)
                 )
+
+    def test_a_rewrite_changes_no_result_that_was_right(self):
+        price = pa.array([Decimal("1.25"), Decimal("2.50")], pa.decimal64(9, 2))
+        rows = mobula.from_arrow(pa.table({"n": pa.array([1, 2], pa.int32()), "price": price}))
+        for query, table, expected in [
+            ("select sum(n * price) from t", rows, [[Decimal("6.25")]]),
+            ("select max(n + 0.0) ignore nulls over (order by n) m from t order by m", rows, [[1], [2]]),
+            (
+                "select ((r + r + r) / (r + r))::double from (select row_number() over () r from t)",
+                mobula.from_arrow(pa.table({"n": [1]})),
+                [[1]],
+            ),
+        ]:
+            with self.subTest(query):
+                self.assertEqual(rows_of(mobula.sql(query, t=table)), expected)
 
     def test_a_result_keeps_its_name_and_type_or_is_refused(self):
         # QX-3

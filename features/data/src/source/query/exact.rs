@@ -20,6 +20,10 @@ use super::sites::{Kind, Site, sites_in};
 use crate::columns::map_leaves;
 use crate::error::Result;
 
+/// The ends of the names of the functions that return `UInt64`.
+const UNSIGNED_FUNCTIONS: &str = "row_number rank ntile cardinality approx_distinct regr_count array_length \
+                                  list_length _ndims _dims _position _positions _indexof";
+
 /// Returns the columns of a query, or `None` if DataFusion refuses it.
 type Plan<'a> = &'a mut dyn FnMut(&str) -> Result<Option<SchemaRef>>;
 
@@ -39,7 +43,10 @@ impl Exact {
         tables: &Tables,
         plan: Plan<'_>,
     ) -> Result<Option<Self>> {
-        let rewriter = Rewriter { sql, sites: sites_in(sql), one: neutral_factor(tables) };
+        let fields = tables.iter().flat_map(|(_, table)| table.outline().schema.fields());
+        let fields = &fields.cloned().collect();
+        let rewriter =
+            Rewriter { sql, sites: sites_to_try(sql, fields), one: neutral_factor(sql, fields) };
         let keys = BTreeSet::from_iter(rewriter.sites.iter().map(|site| site.key.as_str()));
         let (mut untried, mut accepted) = (vec![Vec::from_iter(keys)], BTreeSet::new());
         let mut exact = None;
@@ -140,15 +147,45 @@ impl Rewriter<'_> {
     }
 }
 
+/// Returns the sites without those that a rewrite would harm, or that plainly need none.
+fn sites_to_try(sql: &str, columns: &Fields) -> Vec<Site> {
+    // DataFusion cuts off the places of a short decimal that meets an integer of 64 bits.
+    let has_short_decimals =
+        holds(columns, |kind| matches!(kind, DataType::Decimal32(..) | DataType::Decimal64(..)));
+    // Without a subquery, a name is that of a column. Each trial that this spares would plan the whole query.
+    let is_flat = sql.to_lowercase().matches("select").count() == 1;
+    let is_without_nan = |value: &str| {
+        let name = value.trim().trim_matches('"');
+        let named = columns.iter().filter(|it| it.name().eq_ignore_ascii_case(name));
+        let named = named.cloned().collect::<Fields>();
+        is_flat && !named.is_empty() && !holds(&named, DataType::is_floating)
+    };
+    let is_needed = |site: &Site| match site.kind {
+        Kind::Operator => !has_short_decimals,
+        Kind::Min | Kind::Max => !is_without_nan(&sql[site.value.clone()]),
+        Kind::Sum => true,
+    };
+    sites_in(sql).into_iter().filter(is_needed).collect()
+}
+
 /// Returns a factor that widens integers. With one of 64 bits, DataFusion would turn an unsigned integer of that
-/// size into a decimal, and a short decimal into an integer.
-fn neutral_factor(tables: &Tables) -> &'static str {
-    let mut is_delicate = false;
-    let fields = tables.iter().flat_map(|(_, table)| table.outline().schema.fields());
-    map_leaves(&fields.cloned().collect::<Fields>(), &mut |kind| {
-        is_delicate |=
-            matches!(kind, DataType::UInt64 | DataType::Decimal32(..) | DataType::Decimal64(..));
+/// size into a decimal, which divides differently.
+fn neutral_factor(sql: &str, columns: &Fields) -> &'static str {
+    let code = String::from_iter(sql.to_lowercase().split_whitespace());
+    let has_unsigned = holds(columns, |kind| *kind == DataType::UInt64)
+        || UNSIGNED_FUNCTIONS.split(' ').any(|name| code.contains(&format!("{name}(")));
+    if has_unsigned { "arrow_cast(1, 'UInt32')" } else { "1" }
+}
+
+/// Whether any column has such a type, at any depth.
+fn holds(columns: &Fields, is_meant: fn(&DataType) -> bool) -> bool {
+    let mut is_found = false;
+    map_leaves(columns, &mut |kind| {
+        is_found |= match kind {
+            DataType::Dictionary(_, values) => is_meant(values),
+            _ => is_meant(kind),
+        };
         kind.clone()
     });
-    if is_delicate { "arrow_cast(1, 'UInt32')" } else { "1" }
+    is_found
 }

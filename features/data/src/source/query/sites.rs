@@ -51,30 +51,35 @@ fn call_at(sql: &str, code: &str, at: usize) -> Option<Site> {
     let mut value = parentheses(code, at + name.len()).filter(|_| is_word)?;
     let filter = after_word(code, value.end + 1, "filter").and_then(|at| parentheses(code, at));
     let mut end = filter.map_or(value.end, |it| it.end) + 1;
-    let quantifier = ["distinct", "all"].map(|word| after_word(code, value.start, word));
-    value.start = quantifier.into_iter().flatten().next().unwrap_or(value.start);
+    let distinct = after_word(code, value.start, "distinct");
+    value.start = distinct.or_else(|| after_word(code, value.start, "all")).unwrap_or(value.start);
     if let Some(over) = after_word(code, end, "over") {
-        // The `min` and `max` of a window are right.
-        if kind != Kind::Sum {
+        // A window can sum distinct values only if they have 64 bits.
+        if distinct.is_some() || !is_closed(code, over) {
             return None;
         }
         let after_name =
             code[over..].trim_start().trim_start_matches(|it| is_in_name(it) || it == '"');
         end = parentheses(code, over).map_or(code.len() - after_name.len(), |it| it.end + 1);
     }
+    // DataFusion would silently ignore a clause that a rewrite leaves behind.
+    let clauses = ["filter", "ignore", "respect", "within"];
+    let is_whole = clauses.iter().all(|word| after_word(code, end, word).is_none());
     let key = sql[at..end].to_lowercase().split_whitespace().collect();
-    Some(Site { kind, whole: at..end, value, key })
+    is_whole.then_some(Site { kind, whole: at..end, value, key })
 }
 
 /// Returns the text in lower case, with `_` for each byte that is quoted or not ASCII, and with spaces for
-/// comments. It ends before a string with other rules, such as `E'\''` or `$$text$$`.
+/// comments. It ends before a string with delimiters of its own, as in `Q'[text]'`.
 fn outside_quotes(sql: &str) -> String {
     let (bytes, mut code) = (sql.as_bytes(), String::new());
     while let Some(rest @ [first, ..]) = bytes.get(code.len()..) {
         let until = |end: u8| rest[1..].iter().position(|it| *it == end).unwrap_or(rest.len() - 1);
+        let word = &code[code.trim_end_matches(is_in_name).len()..];
         match rest {
-            [b'$', ..] => break,
-            [b'\'', ..] if code.ends_with(['e', 'q']) => break,
+            [b'$', ..] if word.is_empty() => code += &"_".repeat(dollar_quoted_length(rest)),
+            [b'\'', ..] if word == "e" => code += &"_".repeat(escaped_length(rest)),
+            [b'\'', ..] if word == "q" || word == "nq" => break,
             [b'\'' | b'"' | b'`', ..] => {
                 let quote = char::from(*first);
                 code += &format!("{quote}{}{quote}", "_".repeat(until(*first)));
@@ -87,6 +92,28 @@ fn outside_quotes(sql: &str) -> String {
     }
     code.truncate(sql.len());
     code
+}
+
+/// Measures a string such as `$tag$text$tag$`. Any other dollar sign has the length 1.
+fn dollar_quoted_length(text: &[u8]) -> usize {
+    let name = text[1..].iter().take_while(|it| is_in_name(char::from(**it))).count();
+    let Some(tag) = text.get(..name + 2).filter(|it| it.ends_with(b"$")) else {
+        return 1;
+    };
+    let inner = text[tag.len()..].windows(tag.len()).position(|it| it == tag);
+    inner.map_or(text.len(), |length| length + 2 * tag.len())
+}
+
+/// Measures the string in `E'it\'s'`, from its first quote.
+fn escaped_length(text: &[u8]) -> usize {
+    let mut at = 1;
+    loop {
+        match text.get(at..) {
+            Some([b'\\', ..] | [b'\'', b'\'', ..]) => at += 2,
+            Some([b'\'', ..] | []) | None => return at + 1,
+            Some(_) => at += 1,
+        }
+    }
 }
 
 /// Comments may be nested.
@@ -111,6 +138,11 @@ fn parentheses(code: &str, at: usize) -> Option<Range<usize>> {
     })?;
     let start = code.len() - rest.len();
     Some(start..start + length)
+}
+
+/// Whether the parentheses that follow a place, if any do, are also closed.
+fn is_closed(code: &str, at: usize) -> bool {
+    !code[at..].trim_start().starts_with('(') || parentheses(code, at).is_some()
 }
 
 /// Returns the end of a word, if that follows a place.
