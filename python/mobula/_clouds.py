@@ -17,7 +17,8 @@ GOOGLE_SCHEMES = ("gs",)
 AZURE_SCHEMES = ("az", "abfs", "abfss")
 GCLOUD_FILE = "~/.config/gcloud/application_default_credentials.json"
 
-# The variables of each entry together are credentials. Their names lack the prefixes, such as `AZURE_`.
+SWITCHES = ("SKIP_SIGNATURE", "STORAGE_USE_EMULATOR", "USE_AZURE_CLI")
+# The variables of each entry together are credentials. Their names lack `GOOGLE_` or `AZURE_`.
 GOOGLE_CREDENTIALS = [
     {"APPLICATION_CREDENTIALS"},
     {"SERVICE_ACCOUNT"},
@@ -26,9 +27,10 @@ GOOGLE_CREDENTIALS = [
     {"SKIP_SIGNATURE"},
 ]
 AZURE_CREDENTIALS = [
-    *({it} for it in ("ACCESS_KEY", "ACCOUNT_KEY", "SAS_KEY", "SAS_TOKEN", "TOKEN")),
-    *({it} for it in ("SKIP_SIGNATURE", "USE_AZURE_CLI", "USE_EMULATOR")),
+    *({f"STORAGE_{it}"} for it in ("ACCESS_KEY", "ACCOUNT_KEY", "SAS_KEY", "SAS_TOKEN", "TOKEN")),
+    *({it} for it in SWITCHES),
     *({"CLIENT_ID", "TENANT_ID", it} for it in ("CLIENT_SECRET", "FEDERATED_TOKEN_FILE")),
+    {"STORAGE_CLIENT_ID", "STORAGE_TENANT_ID", "STORAGE_CLIENT_SECRET"},
 ]
 
 
@@ -51,7 +53,8 @@ def check_credentials(scheme: str, given: Collection[str] = ()) -> None:
         has_some = is_given or any(it <= _stated("GOOGLE_") for it in GOOGLE_CREDENTIALS)
         remedy = "GOOGLE_APPLICATION_CREDENTIALS, or GOOGLE_SKIP_SIGNATURE=true"
     else:
-        stated = _stated("AZURE_") | {name.upper() for name in given}
+        options = {prefix + name.upper() for name in given for prefix in ("", "STORAGE_")}
+        stated = _stated("AZURE_") | options
         has_some = any(it <= stated for it in AZURE_CREDENTIALS)
         remedy = "AZURE_STORAGE_ACCOUNT_KEY, or AZURE_USE_AZURE_CLI=true, or AZURE_SKIP_SIGNATURE=true"
     if not has_chain() and not has_some:
@@ -59,5 +62,5 @@ def check_credentials(scheme: str, given: Collection[str] = ()) -> None:
 
 
 def _stated(prefix: str) -> set[str]:
-    names = (name for name, value in os.environ.items() if value.lower() not in ("", "0", "false"))
-    return {name.removeprefix(prefix).removeprefix("STORAGE_") for name in names if name.startswith(prefix)}
+    values = {name.removeprefix(prefix): it for name, it in os.environ.items() if name.startswith(prefix)}
+    return {name for name, value in values.items() if (value == "true" if name in SWITCHES else value)}

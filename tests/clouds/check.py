@@ -279,6 +279,10 @@ class Roles(Case):
                     self.assertRaisesRegex(Exception, "MOBULA_CREDENTIAL_CHAIN=true", use)
         self.assertEqual(Metadata.asked, [])
 
+    def test_variables_that_the_clients_ignore_are_no_credentials(self):
+        os.environ.update(AZURE_ACCOUNT_KEY="a2V5", AZURE_SAS_TOKEN="sig=a", AZURE_SKIP_SIGNATURE="no")
+        self.test_without_the_setting_no_metadata_service_is_asked_and_the_error_names_it()
+
     def test_with_the_setting_the_role_of_the_machine_is_used(self):
         os.environ["MOBULA_CREDENTIAL_CHAIN"] = "true"
         for root in ROOTS:

@@ -19,6 +19,16 @@ use super::aws;
 const CHAIN: &str = "mobula_credential_chain";
 /// Where `gcloud auth application-default login` leaves its credentials, within the home folder.
 const GCLOUD_FILE: &str = ".config/gcloud/application_default_credentials.json";
+/// Each option of Google and Microsoft that chooses an identity has one of these in its name.
+const CREDENTIAL_WORDS: [&str; 7] = [
+    "_key",
+    "_token",
+    "_secret",
+    "_credentials",
+    "service_account",
+    "skip_signature",
+    "_azure_cli",
+];
 
 type Options = [(String, String)];
 
@@ -74,9 +84,14 @@ pub(super) fn no_credentials(remedies: &str) -> io::Error {
 }
 
 /// Returns the variables and then the options that begin with a prefix. Empty ones count as missing.
+/// If the job has credentials, those of this process are left out, since the client might prefer them.
 fn settings(prefix: &str, options: &Options) -> Vec<(String, String)> {
-    let options = options.iter().filter(|(name, _)| name.starts_with(prefix)).cloned();
-    variables(prefix).chain(options).filter(|(_, value)| !value.is_empty()).collect()
+    let is_credential = |name: &str| CREDENTIAL_WORDS.iter().any(|word| name.contains(word));
+    let is_meant = |(name, value): &(String, String)| name.starts_with(prefix) && !value.is_empty();
+    let options = Vec::from_iter(options.iter().filter(|it| is_meant(it)).cloned());
+    let has_own = options.iter().any(|(name, value)| is_credential(name) && value != "false");
+    let is_inherited = |it: &(String, String)| is_meant(it) && !(has_own && is_credential(&it.0));
+    variables(prefix).filter(is_inherited).chain(options).collect()
 }
 
 fn google(options: &Options, has_chain: bool) -> io::Result<GoogleCloudStorageBuilder> {
