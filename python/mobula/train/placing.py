@@ -171,8 +171,11 @@ def _nodes(options: Options) -> list[dict[str, Any]]:
 
 
 def _fit_on(node: Mapping[str, Any], demand: Mapping[str, Any], most: int, prefix: str) -> int:
-    pairs = [(node[prefix + name], demand[name]) for name in ("cpus", "gpus", "memory")]
-    pairs += [(node[f"{prefix}resources"].get(name, 0), it) for name, it in demand["resources"].items()]
-    return min(
-        (round(offer * 10_000) // round(need * 10_000) for offer, need in pairs if need >= 1e-4), default=most
+    # As the node does, this rounds a need down to the parts in which it is counted.
+    offered = node[f"{prefix}resources"]
+    amounts = [(node[prefix + name], demand[name], 1_000) for name in ("cpus", "gpus", "memory")]
+    amounts += [(offered.get(name, 0), need, 10_000) for name, need in demand["resources"].items()]
+    fitting = (
+        round(offer * parts) // max(int(need * parts + 1e-6), 1) for offer, need, parts in amounts if need
     )
+    return min(fitting, default=most)

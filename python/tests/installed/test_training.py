@@ -438,6 +438,10 @@ class Placement(WithNode):
         self.assertEqual(result.values, [("cuda:0", "0,1")])
         self.assertRaisesRegex(mobula.UnschedulableError, "1 of 2", run, print, workers=2, gpus=2)
 
+    def test_shares_are_rounded_down_as_on_the_node(self):
+        offer = mobula.status()["nodes"][0]["cpus"]
+        self.assertEqual(run(lambda me: me.size, workers=(1, 3), cpus=offer / 3).values, [3] * 3)
+
     def test_a_gang_takes_what_others_leave(self):
         occupant = mobula.actor(list, cpus=1).remote()
         self.addCleanup(mobula.kill, occupant)
