@@ -11,7 +11,7 @@ import re
 import sys
 from contextlib import suppress
 
-from .errors import MobulaError
+from .errors import RemoteTraceback
 
 # The sticky errors, in the words of CUDA's runtime and by the names that its driver has for them.
 STICKY = re.compile(
@@ -19,14 +19,16 @@ STICKY = re.compile(
     r"|unspecified launch failure|launch timed out|uncorrectable (ECC|NVLink) error"
     r"|CUDA_ERROR_(ASSERT|ILLEGAL_|MISALIGNED_|LAUNCH_FAILED|LAUNCH_TIMEOUT|ECC_UNCORRECTABLE)"
 )
-# No library raises these for CUDA, but they may quote a request, or the error of another process.
-QUOTING = (LookupError, MobulaError, OSError, TypeError, ValueError)
+# No library raises these for CUDA, but they may quote a request.
+QUOTING = (LookupError, OSError, TypeError, ValueError)
+# The exceptions of these packages are answers, such as a 404, and only what has caused them is suspect.
+ANSWERING = ("mobula", "fastapi", "starlette")
 CAUSES_MAX = 16
 
 
 def end_if_poisoned(error: BaseException) -> None:
     """Ends this process as a crash does, unless CUDA still works after this exception."""
-    if cause := _sticky_error(error) or _failure_of_pytorch():
+    if cause := _poison(error):
         ending = RuntimeError(f"the CUDA context is poisoned, so this process ends: {cause}")
         ending.__cause__ = error
         try:
@@ -37,30 +39,40 @@ def end_if_poisoned(error: BaseException) -> None:
 
 
 def is_poisoned(error: BaseException) -> bool:
-    return bool(_sticky_error(error) or _failure_of_pytorch())
+    return bool(_poison(error))
 
 
-def _sticky_error(error: BaseException | None) -> str:
-    """Only a process that was granted a GPU goes by the text of an error."""
-    for _ in range(CAUSES_MAX if os.environ.get("MOBULA_GPUS") else 0):
-        if error is None:
-            break
+def _poison(error: BaseException) -> str:
+    """Returns what shows that the context is poisoned, or an empty text."""
+    chain = [error]
+    while (cause := chain[-1].__cause__ or chain[-1].__context__) is not None and len(chain) < CAUSES_MAX:
+        chain.append(cause)
+    suspects = [it for it in chain if str(type(it).__module__).partition(".")[0] not in ANSWERING]
+    if not suspects:
+        return ""
+    # Asking neither imports PyTorch nor starts CUDA. It fails while another thread imports PyTorch.
+    with suppress(KeyError, AttributeError):
+        if sys.modules["torch.cuda"].is_initialized():
+            return _failure_of_pytorch()
+    # Without PyTorch, a process with a GPU goes by the text, unless the error is that of another process.
+    is_remote = any(isinstance(it, RemoteTraceback) for it in chain)
+    return _sticky_error(suspects) if os.environ.get("MOBULA_GPUS") and not is_remote else ""
+
+
+def _sticky_error(errors: list[BaseException]) -> str:
+    for error in errors:
         with suppress(Exception):
             text = "" if isinstance(error, QUOTING) else str(error)
             if "cuda" in text.lower() and STICKY.search(text):
                 return text.strip().splitlines()[0]
-        error = error.__cause__ or error.__context__
     return ""
 
 
 def _failure_of_pytorch() -> str:
-    """Asking neither imports PyTorch nor starts CUDA."""
-    cuda = sys.modules.get("torch.cuda")
     try:
-        if cuda is not None and cuda.is_initialized():
-            cuda.synchronize()
+        sys.modules["torch.cuda"].synchronize()
     except Exception as error:
-        # It also fails while another thread imports PyTorch or captures a graph, and that passes.
+        # It also fails while another thread captures a graph, and that passes.
         if isinstance(error, RuntimeError) and not re.search("captur|out of memory", str(error)):
             return str(error).partition("\n")[0] or "CUDA fails"
     return ""

@@ -31,6 +31,8 @@ KEEP_ALIVE_S = 60
 # After its background tasks, this process waits for abandoned requests, and then for its own shutdown.
 SHUTDOWN_S, END_S = 5, 10
 POLL_INTERVAL_S = 0.05
+# Threads that work off background tasks count as stuck when none has become free for so long.
+STUCK_S = 10
 
 # One entry for each request whose handler goes on after its response.
 _background: set[object] = set()
@@ -136,8 +138,12 @@ def _behind_listener(app: Application, *, has_tls: bool) -> Application:
         elif scope.get("path") == HEALTH_PATH:
             return await _answer_check(scope["query_string"], send)
 
+        handled: list[BaseException] = []
+
         def send_and_note(message: Message) -> Awaitable[None]:
             if message["type"] == "http.response.start":
+                if message["status"] >= 500:
+                    handled.append(sys.exc_info()[1] or RuntimeError(f"status {message['status']}"))
                 if "route" in scope:
                     # The application may use its message and its list again.
                     message = {**message, "headers": [*message.get("headers", ()), _route_header(scope)]}
@@ -155,6 +161,9 @@ def _behind_listener(app: Application, *, has_tls: bool) -> Application:
             if not getattr(getattr(send, "__self__", None), "response_complete", False):
                 raise
             logging.getLogger("uvicorn.error").exception("Exception in ASGI application")
+        else:
+            if handled:
+                end_if_poisoned(handled.pop())
         finally:
             _background.discard(send)
 
@@ -201,15 +210,31 @@ def _describe(scope: Message) -> str:
     return f"in the request {scope.get('method', 'GET')} {quote(scope['path'])}, with the id {request_id}"
 
 
+class _Threads:
+    """What the threads of the application were last seen to work for, and since when."""
+
+    borrowers: frozenset[object] = frozenset()
+    since = 0.0
+
+    @classmethod
+    def are_stuck(cls, use: Any) -> bool:
+        if cls.borrowers != frozenset(use.borrowers):
+            cls.borrowers, cls.since = frozenset(use.borrowers), time.monotonic()
+        # Background tasks may occupy the threads for any time, as long as nothing else needs one.
+        is_needed = use.borrowed_tokens + use.tasks_waiting > len(_background)
+        is_full = use.borrowed_tokens >= use.total_tokens
+        return bool(is_full and is_needed and time.monotonic() - cls.since > STUCK_S)
+
+
 async def _answer_check(query: bytes, send: Send) -> None:
     """An answer shows that the event loop runs, and that requests get a thread. The node asks an application
     that has failed this whether it has `background` tasks, since it then lets those finish."""
     threads = sys.modules.get("anyio.to_thread")
     if not query and threads is not None:
-        use = threads.current_default_thread_limiter().statistics()
-        # Background tasks may occupy the threads for any time, as long as nothing else needs one.
-        if use.borrowed_tokens + use.tasks_waiting > len(_background):
+        if not _background:
             await threads.run_sync(lambda: None)
+        while _Threads.are_stuck(threads.current_default_thread_limiter().statistics()):
+            await sys.modules["anyio"].sleep(POLL_INTERVAL_S)
     await send({"type": "http.response.start", "status": 404 if query and not _background else 204})
     await send({"type": "http.response.body"})
 

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 
 import mobula
 import pyarrow as pa
-from fastapi import FastAPI
+from fastapi import FastAPI, HTTPException
 from mobula import streams
 from served import ask
 from streams_app import append
@@ -16,7 +16,11 @@ from streams_app import append
 from support import TestCase, eventually, get
 
 STICKY = "CUDA error: device-side assert triggered"
-ORDINARY = [RuntimeError("CUDA out of memory"), ValueError(f"the user has typed {STICKY}")]
+ORDINARY = [
+    RuntimeError("CUDA out of memory"),
+    ValueError(f"the user has typed {STICKY}"),
+    mobula.Err(STICKY),
+]
 
 
 class Model:
@@ -28,6 +32,15 @@ class Model:
 
 app = FastAPI()
 app.post("/ask")(Model().ask)
+catching = FastAPI()
+
+
+@catching.post("/ask")
+async def ask_and_catch(error: str = ""):
+    try:
+        return Model().ask(error)
+    except Exception as cause:
+        raise HTTPException(500, str(cause)) from cause
 
 
 def compute(is_poison):
@@ -79,10 +92,14 @@ class Poison(TestCase):
                     raise error
                 return os.getpid()
 
+            def call(self):
+                get(mobula.task(fail).remote())
+
         model = Model.remote()
         first = get(model.ask.remote())
         for error in ORDINARY:
             self.assertRaises(type(error), get, model.ask.remote(error))
+        self.assertRaisesRegex(RuntimeError, STICKY, get, model.call.remote())
         self.assertEqual(get(model.ask.remote()), first)
         self.assertRaises(mobula.ActorDiedError, get, model.ask.remote(RuntimeError(STICKY)))
         self.assertNotEqual(get(model.ask.remote()), first)
@@ -111,7 +128,7 @@ class Poison(TestCase):
             stream.workers(1).write(streams.json_lines(self.folder / "out")).run()
 
     def test_a_replica_is_replaced_only_after_a_sticky_error(self):
-        for served in Model, app:
+        for served in Model, app, catching:
             with (
                 self.subTest(served),
                 mobula.serving.start(served, name="model", gpus=1, listen=0) as service,
