@@ -31,7 +31,12 @@ impl RouteMeter {
         Arc::new(Self { service, route, counters, logged, idempotency_warning: Once::new() })
     }
 
-    pub(crate) fn counted(&self, result: Result<Response, HttpError>) -> Response {
+    /// `path` is for the log, if the name of the route does not tell it.
+    pub(crate) fn counted(
+        &self,
+        result: Result<Response, HttpError>,
+        path: Option<&str>,
+    ) -> Response {
         match result {
             Ok(response) if response.extensions().get::<CountedLater>().is_some() => response,
             Ok(response) => {
@@ -39,7 +44,7 @@ impl RouteMeter {
                 response
             }
             Err(error) => {
-                self.count_error(&error);
+                self.count_error(&error, path);
                 error.into_response()
             }
         }
@@ -56,14 +61,14 @@ impl RouteMeter {
         self.counters.write().push((status, counter));
     }
 
-    pub(crate) fn count_error(&self, error: &HttpError) {
+    pub(crate) fn count_error(&self, error: &HttpError, path: Option<&str>) {
         let status = error.status();
         self.count(status);
         let is_limit =
             matches!(status, StatusCode::PAYLOAD_TOO_LARGE | StatusCode::REQUEST_TIMEOUT);
         if (status.is_server_error() || is_limit) && self.may_log() {
             let (Self { service, route, .. }, status) = (self, status.as_u16());
-            tracing::warn!(target: "mobula::serve", service, route, status, %error, "a request failed");
+            tracing::warn!(target: "mobula::serve", service, route, path, status, %error, "a request failed");
         }
     }
 

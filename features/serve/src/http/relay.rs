@@ -108,7 +108,7 @@ impl Relay {
             copied = copy => copied,
         };
         let Err(error) = copied else { return self.meter.count(status) };
-        self.meter.count_error(&error);
+        self.meter.count_error(&error, None);
         let last = match framing == Framing::Events && tail.is_between_events() {
             true => Ok(error_event(&error).into()),
             false => Err(error),

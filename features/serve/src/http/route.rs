@@ -67,6 +67,7 @@ impl<M: Send + 'static, S: Send + Sync + 'static> Route<M, S> {
             {
                 route.own.meter.warn_of_idempotency_key();
             }
+            let uri = route.inner.is_some().then(|| request.uri().clone());
             let mut result = match RequestOptions::from_headers(request.headers()) {
                 Ok(options) => handler(route.clone(), options.or(route.defaults), request).await,
                 Err(error) => Err(error),
@@ -75,7 +76,7 @@ impl<M: Send + 'static, S: Send + Sync + 'static> Route<M, S> {
             let inner =
                 route.inner(named.and_then(|it| it.headers_mut().remove(INNER_ROUTE)).as_ref());
             let Observed { meter, traffic } = inner.as_ref().unwrap_or(&route.own);
-            let response = meter.counted(result);
+            let response = meter.counted(result, uri.as_ref().map(|it| it.path()));
             traffic.add(arrived, SystemTime::now(), response.status().is_server_error());
             response
         };

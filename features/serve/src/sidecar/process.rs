@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::command::{ANY_MODEL_NAME, KEY, PORT, SOCKET, ServerCommand};
 use super::progress::Progress;
 use super::upstream::{Address, Upstream};
-use crate::limits::HEALTH_INTERVAL;
+use crate::limits::{HEALTH_INTERVAL, SERVER_STOP_TIMEOUT};
 
 /// `python/mobula/_serving/asgi.py` answers this path itself.
 pub(crate) const ASGI_HEALTH_PATH: &str = "/.mobula/health";
@@ -31,6 +31,7 @@ pub(super) struct ServerProcess {
     command: ServerCommand,
     /// 0 for no limit.
     memory_bytes: u64,
+    has_gpus: bool,
     /// It has the socket, and only this user may enter it.
     _folder: Option<PrivateFolder>,
 }
@@ -76,7 +77,8 @@ impl ServerProcess {
         let upstream =
             Arc::new(Upstream::new(node, address, command.has_key.then_some(&key), progress));
         let memory_bytes = ctx.share().memory_bytes;
-        Ok(Self { upstream, child, command: command.clone(), memory_bytes, _folder: folder })
+        let (command, has_gpus) = (command.clone(), !ctx.devices().is_empty());
+        Ok(Self { upstream, child, command, memory_bytes, has_gpus, _folder: folder })
     }
 
     pub(super) fn id(&self) -> u32 {
@@ -120,8 +122,12 @@ impl ServerProcess {
             }
             fault = stay_healthy(&self.upstream, &self.command, &health) => {
                 if self.has_background_tasks().await {
-                    end_actor(Exit::Failed(fault));
-                    return Some(self);
+                    if self.memory_bytes == 0 && !self.has_gpus {
+                        end_actor(Exit::Failed(fault));
+                        return Some(self);
+                    }
+                    // Its replacement needs what it has reserved.
+                    self.terminate(SERVER_STOP_TIMEOUT).await;
                 }
                 Some(fault)
             }

@@ -36,8 +36,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A body with a known length of up to this travels with its head.
 const WHOLE_BYTES_MAX: u64 = 256 << 10;
 const TUNNEL_READ_BYTES: usize = 16 << 10;
-/// The smallest request that needs the engine of a model server.
-const TRIAL: (&str, &str) = ("/v1/completions", r#"{"model":"any","prompt":"Hi","max_tokens":1}"#);
+/// The smallest request that needs the engine of a model server. For vLLM, an empty name means the base model.
+const TRIAL: (&str, &str) = ("/v1/completions", r#"{"model":"","prompt":"Hi","max_tokens":1}"#);
 
 type Connection = SendRequest<Full<Bytes>>;
 type TunnelInput = Arc<tokio::sync::Mutex<WriteHalf<TokioIo<Upgraded>>>>;

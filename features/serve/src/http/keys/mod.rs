@@ -74,7 +74,7 @@ impl Prefix {
                 let stopped = crate::error::RequestError::Rejected(mobula_actors::Why::Stopped);
                 answer(node.upgrade().ok_or(stopped)?, parts.uri).await
             };
-            meter.counted(answered.await)
+            meter.counted(answered.await, None)
         };
         self.http.router = self.http.router.route(path, on(MethodFilter::GET, handler));
         self
@@ -98,6 +98,7 @@ impl Prefix {
         let handler = move |request: Request| async move {
             meter.counted(
                 async { answer(KeyRequest::read(&node, route, request).await?).await }.await,
+                None,
             )
         };
         self.http.router = self.http.router.route(&path, on(method, handler));

@@ -131,7 +131,10 @@ async fn forward(
     let has_own_key = request.headers().contains_key("x-affinity-key");
     if server == Server::Model {
         refuse_foreign_link(request.extensions())?;
-        if request.uri().path().trim_end_matches('/').ends_with("load_lora_adapter") {
+        let path = request.uri().path().trim_end_matches('/');
+        let changes_adapters = path.ends_with("load_lora_adapter")
+            || (path.ends_with("/lora-adapters") && request.method() == "POST");
+        if changes_adapters {
             refuse_several_replicas(&route.balancer.status())?;
         }
     }
@@ -204,7 +207,7 @@ fn refuse_several_replicas(status: &ServiceStatus) -> Result<(), HttpError> {
     if status.stable.replicas <= 1 && status.canary.is_none() {
         return Ok(());
     }
-    let message = "this would reach only one of the replicas; name the adapters with `--lora-modules`, and update the service";
+    let message = "this would reach only one of the replicas; name the adapters in the options of the server, such as `--lora-modules`, and update the service";
     Err(HttpError::new(StatusCode::CONFLICT, message))
 }
 
