@@ -5,6 +5,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{Node, STOP_TIMEOUT};
 
+/// It is longer than the 10 s that a job has to save its work.
+#[cfg(feature = "net")]
+const EXTENSION_STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(12);
+
 impl Node {
     /// Stops the node. Until `deadline`, its actors may handle the messages that they have accepted.
     // Boxed, so that it is compiled only in this crate.
@@ -20,7 +24,7 @@ impl Node {
             if let Some(clustered) = &self.0.cluster {
                 self.drain(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
                 let extensions = &clustered.cluster.extensions;
-                extensions.stop(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
+                extensions.stop(EXTENSION_STOP_TIMEOUT).await;
                 finish_by(deadline, clustered.placer.mailboxes_arrived()).await;
                 clustered.cluster.trees.leave_councils(deadline).await;
                 clustered.cluster.trees.step_down_all();

@@ -209,7 +209,7 @@ pub trait Extension: Send + Sync + 'static {
     }
 
     /// Called when the node stops. Its trees, actors and connections still run; they end when this
-    /// returns, or after 5 s.
+    /// returns, or after 12 s.
     fn stop(&self) -> impl Future<Output = ()> + Send {
         ready(())
     }

@@ -8,12 +8,13 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::try_join;
+use futures::future::{join, try_join};
 use mobula_actors::Fault;
 use mobula_actors::demand::{DeviceShare, Share};
 use mobula_environments::{EnvError, Environment, Installed, Loan, Python};
 use mobula_node::{Node, extension};
 use mobula_platform::files::{PrivateFolder, private_folder};
+use mobula_platform::usage;
 use mobula_resources::process::ChildProcess;
 use mobula_resources::process::roster::Roster;
 use tokio::io::AsyncReadExt;
@@ -31,6 +32,7 @@ const CHUNK_BYTES: usize = 16 << 10;
 const COALESCE: Duration = Duration::from_millis(10);
 /// How long a job has between SIGTERM and SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const END_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) type Output = (Stream, Vec<u8>);
 
@@ -76,7 +78,7 @@ pub(super) async fn prepare(spec: &JobSpec, devices: Vec<DeviceShare>) -> Result
 
 impl Prepared {
     /// Installs the environment, runs the program and returns its exit status. The program gets SIGTERM
-    /// when `output` is closed or the node is drained. Dropping the future kills it.
+    /// when `output` is closed or the node stops. Dropping the future kills it.
     pub(super) async fn run(self, node: Node, output: Sender<Output>) -> Result<u8, Failure> {
         let mut is_stopping = Jobs::of(&node).map_err(Failure::Other)?.is_stopping.subscribe();
         let mut stop = std::pin::pin!(async {
@@ -165,14 +167,22 @@ async fn wait(
     forwarded: impl Future<Output = Result<((), ()), Fault>>,
     stop: impl Future<Output = ()>,
 ) -> Result<ExitStatus, Fault> {
-    let forwarded = forwarded.shared();
+    let (forwarded, leader) = (forwarded.shared(), child.id().cast_signed());
     tokio::select! {
         biased;
         ended = try_join(async { Ok(child.wait().await?) }, forwarded.clone()) => return Ok(ended?.0),
-        () = stop => child.group().terminate(),
+        () = stop => {}
     }
-    // The output comes first: a shell ends at once, and waiting for it would kill the programs that it has started.
-    drop(timeout(STOP_TIMEOUT, forwarded.then(|_| child.wait())).await);
+    let processes = usage::sample().with_descendants(leader);
+    child.group().terminate();
+    // A shell ends at once, and collecting its status would kill the programs that it has started.
+    let all_ended = async {
+        let is_alive = |pid: &i32| usage::sample().private_bytes(*pid).is_some_and(|it| it > 0);
+        while processes.iter().any(is_alive) {
+            tokio::time::sleep(END_POLL_INTERVAL).await;
+        }
+    };
+    drop(timeout(STOP_TIMEOUT, join(forwarded, all_ended).then(|_| child.wait())).await);
     Err(Fault::new(INTERRUPTED))
 }
 

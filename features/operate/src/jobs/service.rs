@@ -4,7 +4,6 @@
 //! unfinished.
 
 use std::cmp::Reverse;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -32,8 +31,6 @@ const STORED_BYTES_MAX: usize = 256 << 20;
 pub(crate) struct Jobs {
     /// Whether the programs are to end. It has a receiver for each of them.
     pub(super) is_stopping: watch::Sender<bool>,
-    /// Whether a drain lets them finish. An autoscaler waits for that.
-    pub(crate) outlast_drain: AtomicBool,
     roles: OnceLock<Arc<Roles<JobDuty>>>,
     /// The placements that this node has begun, and the attempts that run here.
     tasks: Mutex<JoinSet<()>>,
@@ -94,11 +91,6 @@ impl Jobs {
         }
     }
 
-    async fn end_programs(&self) {
-        self.is_stopping.send_replace(true);
-        self.is_stopping.closed().await;
-    }
-
     fn all(&self) -> Vec<JobRole> {
         self.roles.get().map(|roles| roles.all()).unwrap_or_default()
     }
@@ -127,9 +119,14 @@ impl Jobs {
     fn cancel(&self, id: &str, reply: Reply<Option<()>>) {
         let Some(role) = self.find(id) else { return reply.send(None) };
         if role.change(|job| job.apply(Update::Finished(Err(CANCELLED.into())))).is_ok() {
+            let (roles, id) = (self.roles.get().cloned(), id.to_owned());
             Handle::current().spawn_boxed(async move {
                 // The job is cancelled even if a standby refuses the record.
                 let _ = role.replicated().await;
+                // The lock is free once the process has ended (JD-1), so a successor does not run beside it.
+                if let Some(roles) = roles {
+                    drop(roles.lock(&id).await);
+                }
                 reply.send(Some(()));
             });
         }
@@ -179,16 +176,11 @@ impl Extension for Jobs {
         vec![table]
     }
 
-    async fn drain(&self, _: Duration) {
-        if !self.outlast_drain.load(Ordering::SeqCst) {
-            self.end_programs().await;
-        }
-    }
-
     async fn stop(&self) {
         // The tasks are taken out, since the lock cannot be held while they end.
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
-        self.end_programs().await;
+        self.is_stopping.send_replace(true);
+        self.is_stopping.closed().await;
         tasks.shutdown().await;
     }
 }

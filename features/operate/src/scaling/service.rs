@@ -113,10 +113,6 @@ impl Extension for Scaling {
             ScalingMsg::Load(reply) => reply.send(load),
             ScalingMsg::Drain(reply) => {
                 if load.is_some_and(|load| !load.has_work && load.phase == Phase::Active) {
-                    // A job can still arrive before the drain has begun.
-                    if let Some(jobs) = node.extension::<Jobs>() {
-                        jobs.outlast_drain.store(true, Ordering::SeqCst);
-                    }
                     Handle::current().spawn_boxed(drain(node, self.drained.clone()));
                 }
                 reply.send(());

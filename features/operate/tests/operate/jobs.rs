@@ -43,23 +43,24 @@ fn a_job_survives_its_terminal_until_it_is_cancelled() {
 fn a_job_can_save_its_work_when_it_is_cancelled_and_when_its_node_is_drained() {
     // The outer shell ends at the signal, and the inner one prints while it saves.
     let inner = r#"trap 'sleep 0.2; echo saving; echo saved >"$TMPDIR/$0"; exit 0' TERM
-        echo "begun $$"; while :; do sleep 0.1; done"#;
+        touch "$TMPDIR/$0.begun"; while :; do sleep 0.1; done"#;
     let cluster = start(2);
-    let submit = |name| {
-        let words =
-            ["submit", "--label=node=node-2", "sh", "-c", r#"sh -c "$0" "$1"; true"#, inner, name];
-        let job = cluster.command(&words);
-        let (id, process) = (job.expect("following the job "), job.expect("begun "));
-        (job, id, process)
+    let submit = |name, redirection: &str| {
+        let outer = format!(r#"{redirection} sh -c "$0" "$1"; true"#);
+        let job =
+            cluster.command(&["submit", "--label=node=node-2", "sh", "-c", &outer, inner, name]);
+        let id = job.expect("following the job ");
+        eventually("true", || cluster.path(&format!("{name}.begun")).exists().to_string());
+        (job, id)
     };
-    let (_cancelled, id, process) = submit("cancelled");
+    let (_cancelled, id) = submit("cancelled", "exec >/dev/null 2>&1;");
     cluster.command(&["submit", "--cancel", id.trim()]).finish(0);
-    await_end(&process);
-    let (mut drained, ..) = submit("drained");
+    assert!(cluster.path("cancelled").exists());
+    let (mut drained, _) = submit("drained", "");
     cluster.signal("node-2", Signal::TERM);
     let output = drained.finish(1);
     assert!(output.contains("saving") && output.contains("interrupted"), "{output}");
-    assert!(cluster.path("cancelled").exists() && cluster.path("drained").exists());
+    assert!(cluster.path("drained").exists());
 }
 
 #[test]
