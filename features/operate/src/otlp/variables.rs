@@ -47,7 +47,11 @@ pub(super) fn headers(endpoint: &str) -> HeaderMap {
     };
     let Some(name) = variable("HEADERS") else { return HeaderMap::new() };
     let meant_for = variable("ENDPOINT").and_then(|it| NodeConfig::variable(&it));
-    if meant_for.is_some_and(|other| url_of(&other).authority() != url_of(endpoint).authority()) {
+    let origin = |url: &str| {
+        let parts = url_of(url).into_parts();
+        (parts.scheme, parts.authority)
+    };
+    if meant_for.is_some_and(|other| origin(&other) != origin(endpoint)) {
         tracing::warn!(
             "{name} is ignored, since the variables of OpenTelemetry name another collector"
         );

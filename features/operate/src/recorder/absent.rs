@@ -10,14 +10,11 @@ use mobula_node::{Node, NodeConfig, Standing, StatusTable, StatusValue, extensio
 use crate::report::{DECLARED_ACTORS, Departure, HISTORY, declared_actors, now_us};
 use crate::{scaling, text};
 
-/// How long a node may be away after an orderly stop before that is a problem. Most are back by then.
-const RETURN_TIME: Duration = Duration::from_secs(30);
-
 pub(super) fn tables(node: &Node, departures: Vec<Departure>) -> Vec<StatusTable> {
     let mut nodes = StatusTable::new("Missing nodes", ["Node", "Problem"]);
-    for Departure { name, graceful, unix_us, .. } in missing(node, departures) {
-        // A recent death is a problem already.
-        if since(unix_us) >= if graceful { RETURN_TIME } else { HISTORY } {
+    for Departure { name, unix_us, .. } in missing(node, departures) {
+        // Until then a death is a problem already, and a restarted node may be loading its models.
+        if since(unix_us) >= HISTORY {
             let warning = format!(
                 "it has not come back for {}, so a rollout may have stopped there; see the log on its machine",
                 text::duration(since(unix_us))
