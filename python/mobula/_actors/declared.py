@@ -2,7 +2,8 @@
 
 Nothing of this machine is sent to others. Each run loads the class and its arguments from the file of its own
 node, so they follow a rollout, also to another folder. What the supervisor and the handles know is fixed at
-the start, as the *terms* of the actor, and a node that declares other terms refuses to become ready.
+the start, as the *terms* of the actor, and a node that declares other terms refuses to become ready. Only
+the demands can change: each node declares its own to the supervisor, which takes them once all nodes agree.
 """
 
 from __future__ import annotations
@@ -38,9 +39,9 @@ from .specs import ActorCode, ActorSpec
 from .supervisors import NO_SUCH_ACTOR, Rules, lookup, start
 
 # The options that the supervisor and the handles keep.
-FIXED_OPTIONS = (
-    "checkpoint concurrency cpus gpus labels memory period priority resources restarts retries spread"
-)
+FIXED_OPTIONS = ("checkpoint", "concurrency", "period", "restarts", "retries")
+# The handles keep the first values of these, which nodes of the previous release compare.
+DEMANDS = ("cpus", "gpus", "labels", "memory", "priority", "resources", "spread")
 # These refer to something that belongs to one program or to one start of a node.
 REFUSED_OPTIONS = ("env", "within", "node", "prefer_node")
 # How long a trial waits for the state of the running actor.
@@ -53,13 +54,20 @@ def declare(source: str, name: str, label: str) -> None:
         spec = _DeclaredSpec(source, name, label)
         name = spec._options.name or name
         try:
-            start({name.replace("/", " "): spec}, Rules.of(spec), spec._options, _only)
+            running = start({name.replace("/", " "): spec}, Rules.of(spec), spec._options, _only)
         except ValueError as error:
             try:
                 running = lookup(name)
             except LookupError:
                 raise error from None
-            _compare(name, running, spec.terms)
+        # An actor without restarts and state has only one run, and so no next one with other demands.
+        can_restart = not Rules.of(spec).is_temporary
+        changed = _compare(name, running, spec.terms, DEMANDS if can_restart else ())
+        if can_restart and not _declare_demands(name, spec) and changed:
+            raise MobulaError(
+                f"the actor {name} cannot get another value of {changed} while its supervisor is on a node "
+                "of the previous release: upgrade all nodes first, and change it in the next deploy"
+            )
 
 
 def try_out() -> None:
@@ -85,6 +93,8 @@ def try_out() -> None:
 def construct(source: str, name: str) -> Any:
     """Creates the instance for one run. `source` is the file of the node that has first started the actor."""
     spec = _load(_own_source(source, name), name)
+    # A deploy may have given it its first cores, which it lends out while it waits.
+    required("actor").session.has_cores |= spec._options.cpus > 0
     # Some built-in classes have no signature.
     with suppress(TypeError, ValueError):
         bound = signature_of(spec._code.target).bind(*spec._args, **spec._kwargs)
@@ -108,7 +118,7 @@ class _DeclaredSpec(ActorSpec):
         options, code = stated._options, stated._code
         if refused := [option for option in REFUSED_OPTIONS if getattr(options, option)]:
             raise MobulaError(f"a declared actor cannot have the option `{refused[0]}`: leave it out")
-        self.terms: dict[str, Any] = {option: getattr(options, option) for option in FIXED_OPTIONS.split()}
+        self.terms: dict[str, Any] = {it: getattr(options, it) for it in FIXED_OPTIONS + DEMANDS}
         self.terms |= {"file": f"{source}:{name}", "async": code.is_async, "stored": stated._keeps_state}
         self.terms["generators"] = sorted(method for method, is_one in code.generators.items() if is_one)
         self.terms["labels"] = sorted(options.needs()["labels"])
@@ -236,18 +246,28 @@ def _only(handles: dict[str, ActorHandle]) -> ActorHandle:
     return next(iter(handles.values()))
 
 
-def _compare(name: str, running: object, terms: dict[str, Any]) -> None:
+def _declare_demands(name: str, spec: ActorSpec) -> bool:
+    """Returns whether the supervisor can take them. Raises an exception if no node could hold the actor."""
+    session = current()
+    plan = Submitter(Request.SPAWN, spec._code.name, spec._options, "actor").plan(session)
+    return bool(len(session.ask(Request.SPAWN, name.encode(), [plan]).answer()[0]))
+
+
+def _compare(name: str, running: object, terms: dict[str, Any], free: tuple[str, ...]) -> str:
+    """Names the `free` terms that differ from the first ones, and raises an exception if any other does."""
     known = running._mobula_actor.declared_terms() if isinstance(running, ActorHandle) else None
     if known:
         source, _, defined = known["file"].rpartition(":")
         known["file"] = f"{_own_source(source, defined)}:{defined}"
-    changed = [f"`{term}`" for term, value in terms.items() if known and known.get(term) != value]
-    if known is None or changed:
-        how = f"with another value of {', '.join(changed)}" if changed else "without having been declared"
+    changed = [term for term, value in terms.items() if known and known.get(term) != value]
+    fixed = ", ".join(f"`{term}`" for term in changed if term not in free)
+    if known is None or fixed:
+        how = f"with another value of {fixed}" if fixed else "without having been declared"
         remedy = f"`mobula.kill(mobula.lookup({name!r}))` ends it and its state, and this node starts it anew"
         raise MobulaError(
             f"the actor {name} runs {how}: take that change back, or replace the actor: {remedy}"
         )
+    return ", ".join(f"`{term}`" for term in changed)
 
 
 def main() -> None:

@@ -220,11 +220,49 @@ class Declared(WithPods):
         self.assertEqual(add(second, 2), "2 of version 2")
         self.assertNotIn("has changed", second.log)
 
-        third = start(2, "cpus=0.5")
-        eventually(lambda: "another value of `cpus`" in third.log)
+        third = start(2, "cpus=0.5, retries=1")
+        eventually(lambda: "another value of `retries`:" in third.log)
         eventually(lambda: third.why_not_ready() == "not ready: the actor stock does not start\n")
         self.run_in(second, sys.executable, "-c", "import mobula; mobula.kill(mobula.lookup('stock'))")
         self.assertEqual(add(third.ready(), 2), "1 of version 2")
+
+    # TD-1, UP-1
+    def test_a_deploy_changes_the_demands_of_a_declared_actor_unless_no_node_could_hold_it(self):
+        def start(cpus, cores=4):
+            files = {"stock.py": STOCK.format(version=1, options=f"cpus={cpus}")}
+            return self.start_pod(files, "--actor=stock.py:stock", f"--cpus={cores}")
+
+        def add():
+            return post(f"http://127.0.0.1:{self.port}/add")
+
+        def reserved():
+            source = "import mobula; print(sum(n['cpus'] - n['free_cpus'] for n in mobula.status()['nodes']))"
+            return float(self.run_in(caller, sys.executable, "-c", source))
+
+        first = start(2).ready()
+        service = f"--serve=model.py:Model --listen {self.port} --cpus 0"
+        caller = self.start_pod({"model.py": STOCKED}, service, "--no-trial").ready()
+        raised = start(3).ready()
+        self.assertEqual((add(), reserved()), ("1 of version 1", 2))
+        first.drain()
+        eventually(lambda: reserved() == 3)
+        self.assertEqual(add(), "2 of version 1")
+
+        too_large = start(500)
+        eventually(lambda: "the size for the actor stock: it needs 500 CPU" in too_large.log)
+        eventually(lambda: too_large.why_not_ready() == "not ready: the actor stock does not start\n")
+        self.assertEqual((add(), reserved()), ("3 of version 1", 3))
+        too_large.drain()
+
+        rolled_back = start(2).ready()
+        raised.drain()
+        eventually(lambda: reserved() == 2)
+
+        # This node is too small for the demand that the actor has until the other one has left.
+        start(1, cores=1).ready()
+        rolled_back.drain()
+        eventually(lambda: reserved() == 1)
+        self.assertEqual(add(), "4 of version 1")
 
     def test_a_cold_start_tries_a_service_once_and_its_handle_follows_the_name_of_a_declared_actor(self):
         def start(options, *flags):

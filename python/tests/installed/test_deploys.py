@@ -54,7 +54,7 @@ import helpers
 class {item}:
     count: int = 0
 
-@mobula.actor(checkpoint=True, {options})
+@mobula.actor(checkpoint=True, {options}{demands})
 class Stock:
     def __init__(self, unit):
         assert unit != "broken", "broken unit"
@@ -71,7 +71,7 @@ class Stock:
 stock = Stock.spec({unit!r})
 """
 FIRST = {"target": "Model", "imports": "", "mebibytes": 0, "in place": "", "region": "eu"}
-FIRST |= {"actor imports": "", "item": "Item", "key": "item", "unit": "kg", "options": ""}
+FIRST |= {"actor imports": "", "item": "Item", "key": "item", "unit": "kg", "options": "", "demands": ""}
 # The good and the bad value of each field. Those that `FIRST` lacks are keys of the service.
 CHANGES = {
     "target": ("Other", "Missing"),
@@ -84,6 +84,7 @@ CHANGES = {
     "key": ("item", "renamed"),
     "unit": ("g", "broken"),
     "options": ("", "concurrency=1, retries=3"),
+    "demands": ("cpus=0.25, memory='400MiB'", "cpus=500"),
     "args": ({"weights": "second"}, {"weights": "broken"}),
     "env": ({"FLAVOUR": "mint"}, {"FLAVOUR": "broken"}),
     "replicas": (2, "2..1"),
@@ -105,7 +106,7 @@ for flag, good in test_declared_changes.CHANGED.items():
     if flag not in ("file", "arg"):
         CHANGES.setdefault(flag.replace("-", "_"), (good, "mistyped"))
 # These pass the trial, and so show only after a node has joined.
-LATE = ["listen", "memory", "options", "label"]
+LATE = ["listen", "memory", "options", "demands", "label"]
 
 
 def deploys(launcher):

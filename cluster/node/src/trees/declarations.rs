@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use mobula_actors::Payload;
+use mobula_actors::demand::Demand;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_net::Verb;
 use parking_lot::Mutex;
@@ -72,6 +73,29 @@ impl Trees {
     /// Declares the spec of a tree that exists, and waits until its root has heard of that.
     pub(super) async fn declare_to(&self, root: NodeId, name: &str, spec: StoredSpec) {
         self.declarations.declare(name, spec, None);
+        self.tell_root(root, name).await;
+    }
+
+    /// Declares the spec that a tree has, with this demand for each child. Returns `false` if that spec is not known yet.
+    pub(super) async fn declare_demand(&self, root: NodeId, name: &str, demand: &Demand) -> bool {
+        let Some((id, mut spec)) = self.known_spec(root, name).await else { return false };
+        spec.parts.children.iter_mut().for_each(|child| child.settings.demand = demand.clone());
+        self.declarations.declare(name, spec, Some(id.started));
+        self.tell_root(root, name).await;
+        true
+    }
+
+    /// Returns the spec that this node declares. The root of a Python actor otherwise answers with the one that
+    /// it runs, since a node outside of the council has no other way to its arguments.
+    pub(super) fn own_declaration(&self, id: &CouncilId) -> Option<Arc<StoredSpec>> {
+        self.declarations.of(id).or_else(|| {
+            let root = self.councils.tree_root(id).filter(|_| self.councils.rules(id))?;
+            let spec = root.spec.lock().clone();
+            (spec.is_internal() && spec.has_code()).then_some(spec)
+        })
+    }
+
+    async fn tell_root(&self, root: NodeId, name: &str) {
         let Some(service) = self.peers.module(root) else { return };
         let told = service.call(|differs| TreeMsg::Declared { name: name.to_owned(), differs });
         match told.timeout(2 * FOUND_WITHIN).await {
@@ -86,7 +110,7 @@ impl Trees {
 
     /// Warns once if an actor names a tree that exists with another spec than it has, and than this node declares.
     pub(super) async fn compare_to(&self, root: NodeId, name: &str, spec: &StoredSpec) {
-        let Some(current) = self.known_spec(root, name).await else { return };
+        let Some((_, current)) = self.known_spec(root, name).await else { return };
         let changes = current.changes(spec, |_| Elements::InAnyOrder);
         let declared = self.declarations.0.lock().get(name).map(|it| it.spec.clone());
         let is_harmless = changes.is_empty()
@@ -103,7 +127,7 @@ impl Trees {
     }
 
     /// Returns the spec that this node stores for a tree, or else the one that the node of its root declares.
-    async fn known_spec(&self, root: NodeId, name: &str) -> Option<StoredSpec> {
+    async fn known_spec(&self, root: NodeId, name: &str) -> Option<(CouncilId, StoredSpec)> {
         let started = self.routing.roots.entry(TreeKey::of(name), root)?.founded.id;
         let id = CouncilId { name: name.to_owned(), started };
         let bytes = match self.councils.fact(&id, SPEC) {
@@ -111,13 +135,13 @@ impl Trees {
             None => {
                 self.peers
                     .module(root)?
-                    .call(|spec| TreeMsg::Declaration { id, spec })
+                    .call(|spec| TreeMsg::Declaration { id: id.clone(), spec })
                     .await
                     .ok()??
                     .0
             }
         };
-        StoredSpec::decode(&bytes).ok()
+        Some((id, StoredSpec::decode(&bytes).ok()?))
     }
 
     /// Asks all nodes for their declarations, and compares them with the spec of a tree (TD-1).

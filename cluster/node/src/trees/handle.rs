@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
+use mobula_actors::demand::Demand;
 use mobula_actors::{ActorRef, CallError, Lost, Protocol, Reply, Why};
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
@@ -146,6 +147,24 @@ impl ClusterTree {
     pub async fn stop(&self, timeout: Duration) -> Result<(), ClusterTreeError> {
         let within = timeout.saturating_add(TREE_REQUEST_TIMEOUT);
         self.ask(within, |reply| RootRequest::Stop(timeout, reply)).await
+    }
+
+    /// Declares the spec that the tree has, with this demand for each child. The children restart with it once
+    /// all nodes that declare the tree agree.
+    ///
+    /// # Errors
+    /// Fails if the tree cannot be reached, or if its root does not tell its spec.
+    #[doc(hidden)]
+    pub async fn declare_demand(&self, demand: &Demand) -> Result<(), ClusterTreeError> {
+        let began = Instant::now();
+        while began.elapsed() < TREE_REQUEST_TIMEOUT {
+            let root = self.ask(TREE_REQUEST_TIMEOUT, RootRequest::Status).await?.root;
+            if self.trees()?.declare_demand(root, &self.name, demand).await {
+                return Ok(());
+            }
+            sleep(ASK_AGAIN).await;
+        }
+        Err(CallError::Unknown(Lost::Deadline).into())
     }
 
     pub(super) fn new(trees: Weak<Trees>, name: String) -> Self {

@@ -92,7 +92,7 @@ impl NodeProtocol for TreeMsg {
                 runtime.spawn_boxed(async move { differs.send(trees.declared(&name).await) });
             }
             Self::Declaration { id, spec } => {
-                let declared = trees.declarations.of(&id);
+                let declared = trees.own_declaration(&id);
                 let declared =
                     declared.filter(|it| !it.has_code() || trees.peers.has_code_right(from));
                 spec.send(declared.map(|it| Payload(it.encode())));

@@ -11,6 +11,7 @@ use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Child, Notice, Order, Request, Spawner, Started, TreePath, Watch};
 use mobula_actors::{Control, Exit, Fault, SpawnError};
 use mobula_decisions::council::{Council, Input};
+use mobula_decisions::placement::filter;
 use mobula_supervision::ChildParts;
 
 use crate::placing::NodeSpawner;
@@ -69,6 +70,7 @@ impl RootSpawner {
         }
         self.trees().record_identity(&self.id, &child, request.order.id);
         self.restore_retained(&child, &mut request);
+        self.take_agreed_demand(&child, &mut request);
         request.order.watch = request.order.watch.take().map(|watch| self.recorder(&child, watch));
         let started =
             if stage.is_some_and(|stage| stage != Stage::Owned) && request.order.epoch > Epoch(1) {
@@ -102,6 +104,20 @@ impl RootSpawner {
         if let Some(watch) = &order.watch {
             let (actor, epoch, stored) = (order.id, order.epoch, Box::new(|| {}));
             watch.notice(Notice::Checkpoint { actor, epoch, sequence: 0, state, stored });
+        }
+    }
+
+    /// Lets a Python actor start with its next demand if the nodes that could hold the present one have left. It would
+    /// otherwise never run again, and only a child that runs takes a new spec.
+    fn take_agreed_demand(&self, child: &str, request: &mut Request) {
+        let agreed = self.root.following.lock().agreed.clone().filter(|spec| spec.is_internal());
+        let Some(next) = agreed.as_ref().and_then(|spec| spec.child(child)) else { return };
+        let (trees, wanted) = (self.trees(), self.spawner.0.wanted(request));
+        let here = trees.hosting.figures();
+        if trees.peers.membership.with_candidates(here, |_, view| filter(&wanted, view).is_err()) {
+            let Order { device, share, .. } = Order::new(&next.settings);
+            (request.order.device, request.order.share) = (device, share);
+            request.settings.demand = next.settings.demand.clone();
         }
     }
 

@@ -32,6 +32,8 @@ pub(super) struct Following {
     not_before: Option<Instant>,
     /// The reason why a declared spec is not applied.
     pub(super) differs: Option<String>,
+    /// The spec that is being applied.
+    pub(super) agreed: Option<Arc<StoredSpec>>,
 }
 
 impl Following {
@@ -146,7 +148,9 @@ impl Trees {
                         described(&changes)
                     );
                 }
+                root.following.lock().agreed = Some(next.clone());
                 let failure = self.apply(id, root, running, &next, &changes).await.err();
+                root.following.lock().agreed = None;
                 running.end_pause().await;
                 let failure = failure.map(|why| {
                     format!("the spec that all nodes declare could not be applied: {why}")

@@ -118,6 +118,7 @@ impl Client {
             (Kind::Part, &[whole]) => {
                 self.insert(id, self.owner.part(self.get(whole)?, frame.argument as usize));
             }
+            (Kind::Spawn, &[plan]) => self.declare_demand(&frame, plan)?,
             (Kind::Spawn, _) => self.spawn(&frame)?,
             (Kind::Attach, _) => self.attach(&frame)?,
             (Kind::KillDetached, _) => self.kill_detached(&frame)?,

@@ -14,9 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use mobula_actors::demand::Demand;
 use mobula_actors::id::{Epoch, NodeId};
 use mobula_actors::{ActorRef, CallError, DEADLINE_MAX, Fault, Reply, SpawnBoxed, Why, protocol};
 use mobula_net::Verb;
+use mobula_node::extension::{could_hold, is_of_previous_release};
 use mobula_node::limits::TREE_REQUEST_TIMEOUT;
 use mobula_node::{ClusterTreeError, Extension, Node, WeakNode};
 use mobula_resources::store::ObjectRef;
@@ -39,6 +41,7 @@ use crate::ordered::Ordered;
 use crate::owner::Owner;
 use crate::owner::handle::{self, read};
 use crate::owner::names::position;
+use crate::owner::placing::describe;
 use crate::protocol::{LeaseMsg, Supervised};
 use crate::python::job::environment_of;
 use crate::value::{Data, Value};
@@ -166,6 +169,27 @@ impl Detached {
 pub(crate) async fn exists(owner: &Owner, name: &str) -> bool {
     let Some(node) = owner.node.upgrade() else { return false };
     !matches!(tree_named(&node, name).status().await, Err(ClusterTreeError::NotFound(_)))
+}
+
+/// Declares the demand of a declared actor that runs. Returns false, and declares nothing, while its supervisor is on
+/// a node of the previous release, which does not tell the spec.
+pub(crate) async fn declare_demand(
+    node: &Node,
+    name: &str,
+    demand: &Demand,
+) -> Result<bool, Fault> {
+    if !could_hold(node, demand) {
+        let needs = describe(demand);
+        return Err(Fault::new(format!(
+            "no node has the labels and the size for the actor {name}: it needs {needs}"
+        )));
+    }
+    let tree = tree_named(node, name);
+    if is_of_previous_release(node, tree.status().await?.root) {
+        return Ok(false);
+    }
+    tree.declare_demand(demand).await?;
+    Ok(true)
 }
 
 /// Returns the pickled handle of the detached actor or supervisor with this name.

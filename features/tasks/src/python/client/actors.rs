@@ -6,7 +6,7 @@ use mobula_resources::store::Secret;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::{Client, refused, unknown_id};
+use super::{Client, name_in, refused, unknown_id};
 use crate::actors::python::address::Address;
 use crate::actors::python::blueprint::{Rules, Wanted};
 use crate::actors::python::detached::{self, Detached};
@@ -88,6 +88,17 @@ impl Client {
             let is_free = owner.lookup(&name).await.map_err(refused)?.is_none();
             let has_started = is_free && detached.start(owner, rules, wanted?).await?;
             Ok(Loaded::new(if has_started { name } else { String::new() }))
+        });
+        Ok(())
+    }
+
+    /// Declares the demand of a plan for the running actor with the name in the data. Answers with an empty value if
+    /// its supervisor cannot take one.
+    pub(super) fn declare_demand(&mut self, frame: &Frame, plan: u64) -> Result<(), TaskError> {
+        let (node, name, plan) = (self.node()?, name_in(frame)?, self.plan(plan)?);
+        self.reply(frame.id, async move {
+            let declared = detached::declare_demand(&node, &name, &plan.class.demand).await;
+            Ok(Loaded::new(if declared.map_err(refused)? { name } else { String::new() }))
         });
         Ok(())
     }
