@@ -96,8 +96,8 @@ pub(super) async fn run(mut args: RunArgs) -> Result<ExitCode> {
     }
     let (state, _lock) = StateDir::claim(&args.state)?;
     clear(&state)?;
-    // There is one only if an earlier launcher has ended before reading it.
-    let _ = restart::take_request(&state);
+    // There is one only if an earlier launcher has ended before answering it.
+    restart::remove_request(&state);
     let _journal = JournalNote::write(&state, &args).context(state.path.display())?;
     let mut launcher = Launcher {
         state,
@@ -148,7 +148,7 @@ impl Launcher {
                 is_announced = true;
                 note("all nodes are ready");
             }
-            if let Some(release) = restart::take_request(&self.state) {
+            if let Some(release) = restart::read_request(&self.state) {
                 self.restart(release, &mut releases, args).await;
             }
         }

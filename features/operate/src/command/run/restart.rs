@@ -17,7 +17,9 @@ use crate::command::render::note;
 use crate::error::{Context, OperateError, Result};
 use crate::launch::local;
 use crate::launch::state::{StateDir, write_atomically};
+use crate::lifecycle::NOT_JOINED;
 
+/// It stays until it has been answered, even if its sender has ended.
 const REQUEST: &str = "restart.request";
 /// It is empty after a success.
 const ANSWER: &str = "restart.answer";
@@ -25,6 +27,8 @@ const ANSWER: &str = "restart.answer";
 const IMPORT: &str = "import";
 /// How long a node may take to become ready, beside the time for what it declares.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The least time for a node that has joined. How long a program loads its models is unknown.
+const LOADING_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// How much of the log of a node that has ended is shown.
 const LOG_LINES: usize = 20;
 
@@ -60,27 +64,36 @@ pub(super) async fn request(args: &RunArgs) -> Result<()> {
         return Err("no `mobula run` uses it: start one, or name its --state").context(at);
     }
     let lock = File::create(file("restart.lock")).context(&at)?;
-    lock.try_lock().map_err(|_| "another restart is under way").context(&at)?;
+    if lock.try_lock().is_err() || file(REQUEST).exists() {
+        return Err("another restart is under way").context(&at);
+    }
     // There is one only after an earlier restart.
     let _ = fs::remove_file(file(ANSWER));
     write_atomically(&file(REQUEST), &serde_json::json!(Release::of(args)?).to_string())?;
-    loop {
-        let is_running = has_launcher();
-        match fs::read_to_string(file(ANSWER)) {
-            Ok(error) if error.is_empty() => break,
-            Ok(error) => return Err(OperateError::new(error)),
-            Err(_) if is_running => tokio::time::sleep(POLL_INTERVAL).await,
-            Err(_) => return Err(OperateError::new("`mobula run` has ended during the restart")),
-        }
+    while has_launcher() && file(REQUEST).exists() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    match fs::read_to_string(file(ANSWER)) {
+        Ok(error) if error.is_empty() => {}
+        Ok(error) => return Err(OperateError::new(error)),
+        Err(_) => return Err(OperateError::new("`mobula run` has ended during the restart")),
     }
     note("all nodes have been replaced, and are ready");
     Ok(())
 }
 
-pub(super) fn take_request(state: &StateDir) -> Option<Release> {
-    let file = state.path.join(REQUEST);
-    let text = fs::read(&file).ok().filter(|_| fs::remove_file(&file).is_ok())?;
-    serde_json::from_slice(&text).ok().filter(|release: &Release| !release.command.is_empty())
+pub(super) fn read_request(state: &StateDir) -> Option<Release> {
+    let text = fs::read(state.path.join(REQUEST)).ok()?;
+    let release = serde_json::from_slice(&text).ok().filter(|it: &Release| !it.command.is_empty());
+    if release.is_none() {
+        remove_request(state);
+    }
+    release
+}
+
+pub(super) fn remove_request(state: &StateDir) {
+    // There may be none.
+    let _ = fs::remove_file(state.path.join(REQUEST));
 }
 
 impl Launcher {
@@ -92,6 +105,7 @@ impl Launcher {
         if let Err(error) = write_atomically(&self.state.path.join(ANSWER), &answer) {
             note(&error.to_string());
         }
+        remove_request(&self.state);
     }
 
     async fn replace_all(
@@ -143,8 +157,10 @@ impl Launcher {
             if let Ok(Some(status)) = child.try_wait() {
                 return Err(self.failure_of(&name, &format!("{name} has ended ({status})")));
             }
+            let problem = fs::read_to_string(dir.join("problem"));
+            let has_joined = problem.as_ref().is_ok_and(|it| it != NOT_JOINED);
+            let timeout = if has_joined { timeout.max(LOADING_TIMEOUT) } else { timeout };
             if dir.join("failed").exists() || began.elapsed() > timeout {
-                let problem = fs::read_to_string(dir.join("problem"));
                 return Err(problem.as_deref().unwrap_or("it has not joined the cluster"))
                     .context(format!("{name} is not ready"));
             }
