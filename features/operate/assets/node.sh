@@ -31,11 +31,17 @@ supervise() {
     done
 }
 
+# Whether a start may go on after this many tenths of a second. A node that has joined may load for an hour.
+has_time() {
+    [ "$1" -lt $((1200 + 10 * more_to_start)) ] && return
+    [ "$1" -lt 36000 ] && grep -qsv "has not found its cluster" problem
+}
+
 # Prints the address of the node once it is ready and has kept running for a second. Only a failure from now on counts.
 await() {
     tenths=0
     rm -f failed
-    while running && [ ! -e ready ] && [ ! -e failed ] && [ $((tenths += 1)) -lt $((1200 + 10 * more_to_start)) ]; do sleep 0.1; done
+    while running && [ ! -e ready ] && [ ! -e failed ] && has_time $((tenths += 1)); do sleep 0.1; done
     pid=$(cat pid 2>/dev/null)
     if [ -e ready ] && sleep 1 && kill -0 "$pid" 2>/dev/null; then
         cat address

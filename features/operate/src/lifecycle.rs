@@ -87,11 +87,14 @@ impl Extension for Probes {
     }
 }
 
+/// `assets/node.sh` looks for these words.
+pub(crate) const NOT_JOINED: &str = "the node has not found its cluster";
+
 /// The one answer to whether a node is ready, for its probes and for its launcher. It leaves out the text of
 /// errors, which not everybody may read.
 pub(crate) fn why_not_ready(node: &Node, has_joined: bool) -> Option<String> {
     if !has_joined {
-        return Some("the node has not found its cluster".into());
+        return Some(NOT_JOINED.into());
     }
     (!node.is_ready()).then(|| match node.obstacle() {
         Some(Obstacle { subject, cause: None, .. }) => format!("{subject} is still starting"),

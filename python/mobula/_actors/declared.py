@@ -23,6 +23,7 @@ from .._runtime import features, sources, trial
 from .._runtime.annotations import signature_of
 from .._runtime.driver import current, init, shutdown, status
 from .._runtime.environment import Setup, python_version
+from .._runtime.errors import UnschedulableError
 from .._runtime.frames import Mode, Request
 from .._runtime.notes import note, warn
 from .._runtime.objects import ObjectRef, get
@@ -60,6 +61,11 @@ def declare(source: str, name: str, label: str) -> None:
                 running = lookup(name)
             except LookupError:
                 raise error from None
+        except UnschedulableError:
+            # In a rollout, a node that fits may still be to come. The last one reports that none does.
+            if all(label in node["labels"] for node in status()["nodes"] if not node["draining"]):
+                raise
+            return
         # An actor without restarts and state has only one run, and so no next one with other demands.
         can_restart = not Rules.of(spec).is_temporary
         changed = _compare(name, running, spec.terms, DEMANDS if can_restart else ())
@@ -70,9 +76,10 @@ def declare(source: str, name: str, label: str) -> None:
             )
 
 
+@trial.ending_process()
 def try_out() -> None:
     """The main program of a trial. It decodes the present checkpoint, and may construct the actor from it."""
-    source, name, folder, step = sys.argv[1:]
+    source, name, folder, step, *labels = sys.argv[1:]
     if not (has_cluster := trial.connect(folder, init)):
         init("local")
     with _from_own_files(source):
@@ -81,8 +88,9 @@ def try_out() -> None:
         saved = _present_state(name) if has_cluster and spec._keeps_state else None
         if saved:
             _decode(name, saved)
-    # Only the cluster knows whether this machine has what these ask for.
-    if step == "constructing" and not any(spec.terms[it] for it in ("gpus", "labels", "resources")):
+    # Only the node knows whether this machine has the GPUs and the resources.
+    fits = {*spec.terms["labels"]} <= {*labels} and not spec.terms["gpus"] and not spec.terms["resources"]
+    if step == "constructing" and fits:
         if has_cluster:
             shutdown()
             init("local")
@@ -92,7 +100,12 @@ def try_out() -> None:
 
 def construct(source: str, name: str) -> Any:
     """Creates the instance for one run. `source` is the file of the node that has first started the actor."""
-    spec = _load(_own_source(source, name), name)
+    spec = _load(own := _own_source(source, name), name)
+    described = required("actor").description
+    address = json.loads(described.address) if described and described.address else {}
+    if own != source and address.get("name") not in (None, spec._options.name or name):
+        # This actor is no longer declared, and another one has a class of the same name.
+        spec = _load(source, name)
     # A deploy may have given it its first cores, which it lends out while it waits.
     required("actor").session.has_cores |= spec._options.cpus > 0
     # Some built-in classes have no signature.
@@ -105,11 +118,13 @@ def construct(source: str, name: str) -> Any:
 
 def use_own_folders(session: Session) -> None:
     """Makes a worker import from the release of its node, and not from the actor's first one."""
-    if folders := [os.path.abspath(os.path.dirname(source)) for source, _ in _declared_here(session)]:
-        outdated = set(session.setup.path) - set(folders)
-        sys.path[:] = dict.fromkeys(
-            it for it in [*session.setup.path, *folders, *sys.path] if it not in outdated
-        )
+    folders = {os.path.abspath(os.path.dirname(source)) for source, _ in _declared_here(session)}
+    if not session.setup.path or (first := session.setup.path[0]) in folders:
+        return
+    # The folder of another actor may have modules with the same names.
+    alike = [it for it in folders if len(folders) == 1 or os.path.basename(it) == os.path.basename(first)]
+    if len(alike) == 1:
+        sys.path[:] = dict.fromkeys([*alike, *(it for it in sys.path if it != first)])
 
 
 class _DeclaredSpec(ActorSpec):
@@ -270,6 +285,7 @@ def _compare(name: str, running: object, terms: dict[str, Any], free: tuple[str,
     return ", ".join(f"`{term}`" for term in changed)
 
 
+@trial.ending_process()
 def main() -> None:
     source, name, label = sys.argv[1:]
     try:

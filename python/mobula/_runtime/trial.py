@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import atexit
 import os
 import socket
+import sys
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 
 from .errors import MobulaError
 
@@ -47,6 +49,22 @@ def note_missing_actor(name: str) -> None:
         with suppress(FileNotFoundError), open(f"{_folder}/actors", encoding="utf-8") as file:
             if name in file.read().splitlines():
                 _give_up(_folder)
+
+
+@contextmanager
+def ending_process() -> Iterator[None]:
+    """Ends this process afterwards, without waiting for the threads that a declared module has started."""
+    status = 0
+    try:
+        yield
+    except BaseException as error:
+        if not (isinstance(error, SystemExit) and error.code == 1):
+            sys.excepthook(type(error), error, error.__traceback__)
+        status = 1
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(status)
 
 
 def _give_up(folder: str) -> None:

@@ -10,7 +10,7 @@ import sys
 from contextlib import redirect_stdout, suppress
 from typing import Any
 
-from .._runtime import parcel
+from .._runtime import parcel, trial
 from .._runtime.environment import Setup, python_version
 from .._runtime.notes import note
 from .._runtime.session import Session
@@ -26,6 +26,7 @@ def declare(deployment: Deployment, request: dict[str, Any], terms: dict[str, An
     deployment._ask({"Start": start}, version)
 
 
+@trial.ending_process()
 def try_import() -> None:
     """The main program that imports a service beside a running node."""
     source, _, name = sys.argv[1].rpartition(":")

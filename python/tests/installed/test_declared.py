@@ -32,6 +32,19 @@ class Model:
     def prices_of_all(self):
         return mobula.get(self.prices.copy.remote())
 """
+DISK = """
+import mobula, threading
+# A trial must not wait for it.
+threading.Thread(target=threading.Event().wait).start()
+
+@mobula.actor(labels=["disk=big"])
+class Disk:
+    def __init__(self):
+        {}
+
+    def size(self):
+        return 7
+"""
 STOCKED = """
 import mobula
 
@@ -263,6 +276,19 @@ class Declared(WithPods):
         rolled_back.drain()
         eventually(lambda: reserved() == 1)
         self.assertEqual(add(), "4 of version 1")
+
+    def test_a_new_actor_is_left_to_a_later_node_that_fits_and_is_tried_there(self):
+        def start(*flags, constructor="pass"):
+            return self.start_pod({"disk.py": DISK.format(constructor)}, "--actor=disk.py:Disk", *flags)
+
+        old = self.start_pod({}).ready()
+        start().ready()
+        old.drain()
+        broken = start("--label=disk=big", constructor="1 / 0")
+        eventually(lambda: "cannot be constructed here" in broken.log)
+        fitting = start("--label=disk=big").ready()
+        source = "import mobula; print(mobula.get(mobula.lookup('Disk').size.remote()))"
+        self.assertEqual(self.run_in(fitting, sys.executable, "-c", source).strip(), "7")
 
     def test_a_cold_start_tries_a_service_once_and_its_handle_follows_the_name_of_a_declared_actor(self):
         def start(options, *flags):

@@ -245,7 +245,8 @@ impl Deployment {
         upload(node, "import.key", &identity.secret()).await?;
         upload(node, "import.cert", &certificate.to_text()).await?;
         // An earlier release does not know the flag, and exits with 2.
-        let run = "status=0; sh -s 2>&1 || status=$?; rm -f import.*; echo; echo $status";
+        let run =
+            "status=0; sh -s 2>&1 || status=$?; rm -f import.key import.cert; echo; echo $status";
         match node.run(run, script.as_bytes()).await?.rsplit_once('\n') {
             Some((said, "1")) => {
                 note(said.trim());
@@ -256,7 +257,12 @@ impl Deployment {
                 let cause = said.lines().next().unwrap_or_default();
                 note(&format!("{}: its new code is not checked: {cause}", node.name));
             }
-            _ => {}
+            Some((said, _)) => {
+                let notes = said.lines().filter_map(|line| line.strip_prefix("mobula: "));
+                let skipped = notes.filter(|line| !line.contains(" on trial, "));
+                skipped.for_each(|line| note(&format!("{}: {line}", node.name)));
+            }
+            None => {}
         }
         Ok(())
     }

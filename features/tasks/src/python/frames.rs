@@ -28,7 +28,8 @@ pub(crate) enum Kind {
     Put,
     /// Starts a task with the plan in the argument, and reports its end.
     Submit,
-    /// Starts a supervisor with actors, as the data describes in JSON.
+    /// Starts a supervisor with actors, as the data describes in JSON. With a plan as its input, it declares the
+    /// demand of that plan for the running actor that the data names.
     Spawn,
     /// Like `Submit`, for a call to the actor that is the first input.
     Call,

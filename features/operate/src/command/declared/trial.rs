@@ -30,6 +30,8 @@ const FOLDER_VARIABLE: &str = "MOBULA_TRIAL";
 /// A trial creates this file there if it needs a cluster or an actor that does not run yet. It then waits for its end.
 const ALONE_FILE: &str = "alone";
 const ALONE_INTERVAL: Duration = Duration::from_millis(50);
+/// A module may wait for something that the running node has.
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The flag of `mobula node` for [`Depth::Import`].
 pub(in crate::command) const IMPORT_FLAG: &str = "--only-import";
 
@@ -52,7 +54,7 @@ pub(in crate::command) async fn run(
     let folder = folder_for(config).context("cannot prepare the trial")?;
     let try_all = async {
         for actor in actors {
-            try_actor(actor, python, folder.path(), depth).await?;
+            try_actor(actor, python, folder.path(), &config.labels, depth).await?;
         }
         for service in services.iter().filter(|service| fits_here(service, &config.labels)) {
             match depth {
@@ -64,6 +66,10 @@ pub(in crate::command) async fn run(
     };
     tokio::select! {
         tried = try_all => tried,
+        () = tokio::time::sleep(IMPORT_TIMEOUT), if depth == Depth::Import => {
+            note(&format!("the new code is not checked, since its import takes over {IMPORT_TIMEOUT:?}"));
+            Ok(())
+        }
         Ok(()) = shutdown_signal() => Err(OperateError::new("the node was stopped before it had started")),
     }
 }
@@ -78,13 +84,14 @@ async fn try_actor(
     actor: &DeclaredActor,
     python: &Path,
     folder: &Path,
+    labels: &[String],
     depth: Depth,
 ) -> Result<()> {
     let DeclaredActor { source, name } = actor;
     let step = if depth == Depth::Start { "constructing" } else { "importing" };
     note(&format!("{step} the actor {name} on trial, before this node joins"));
     let mut command = beside_the_node(script(python, "mobula._actors.declared:try_out").into());
-    command.args([source, name]).arg(folder).arg(step).env_remove("MOBULA_SOCKET");
+    command.args([source, name]).arg(folder).arg(step).args(labels).env_remove("MOBULA_SOCKET");
     command.env("MOBULA_BINARY", std::env::current_exe().context("cannot find this program")?);
     let status = command.status().await.context("cannot run Python")?;
     status.success().then_some(()).ok_or_else(|| {
