@@ -92,7 +92,8 @@ impl OperateArgs {
     pub async fn try_services(&self, python: &Path, config: &NodeConfig) -> Result<()> {
         let services = self.services();
         Declaration::check_distinct(&services).map_err(OperateError::new)?;
-        let dir = NodeConfig::variable("MOBULA_STATE").and(NodeConfig::variable("MOBULA_DIR"));
+        let dir =
+            NodeConfig::variable("MOBULA_STATE").and_then(|_| NodeConfig::variable("MOBULA_DIR"));
         let is_among_first =
             dir.is_some_and(|dir| !Path::new(&dir).join(REPLACEMENT_MARK).exists());
         let depth = if self.only_import { Depth::Import } else { Depth::Start };
