@@ -62,8 +62,9 @@ def declare(source: str, name: str, label: str) -> None:
             except LookupError:
                 raise error from None
         except UnschedulableError:
-            # In a rollout, a node that fits may still be to come. The last one reports that none does.
-            if all(label in node["labels"] for node in status()["nodes"] if not node["draining"]):
+            # In a rollout, a node that fits starts it once that node has been replaced.
+            others = [it for it in status()["nodes"] if label not in it["labels"] and not it["draining"]]
+            if not any(_could_hold(node, spec) for node in others):
                 raise
             return
         # An actor without restarts and state has only one run, and so no next one with other demands.
@@ -199,6 +200,15 @@ def _own_source(source: str, name: str) -> str:
     if len(files) > 1:
         files = [file for file in files if os.path.basename(file) == os.path.basename(source)]
     return files[0] if len(files) == 1 else source
+
+
+def _could_hold(node: dict[str, Any], spec: _DeclaredSpec) -> bool:
+    needs = spec._options.needs()
+    return (
+        {*spec.terms["labels"]} <= {*node["labels"]}
+        and all(needs[name] <= node[name] for name in ("cpus", "gpus", "memory"))
+        and all(need <= node["resources"].get(name, 0) for name, need in needs["resources"].items())
+    )
 
 
 def _present_state(name: str) -> bytes | None:

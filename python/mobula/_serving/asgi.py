@@ -142,8 +142,9 @@ def _behind_listener(app: Application, *, has_tls: bool) -> Application:
 
         def send_and_note(message: Message) -> Awaitable[None]:
             if message["type"] == "http.response.start":
-                if message["status"] >= 500:
-                    handled.append(sys.exc_info()[1] or RuntimeError(f"status {message['status']}"))
+                # A plain 503 sheds load, and must not wait for the GPU.
+                if message["status"] == 500 or (message["status"] > 500 and sys.exc_info()[1]):
+                    handled.append(sys.exc_info()[1] or RuntimeError("the application has answered 500"))
                 if "route" in scope:
                     # The application may use its message and its list again.
                     message = {**message, "headers": [*message.get("headers", ()), _route_header(scope)]}

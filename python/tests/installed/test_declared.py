@@ -281,8 +281,11 @@ class Declared(WithPods):
         def start(*flags, constructor="pass"):
             return self.start_pod({"disk.py": DISK.format(constructor)}, "--actor=disk.py:Disk", *flags)
 
-        old = self.start_pod({}).ready()
-        start().ready()
+        self.start_pod({}).ready()
+        early = start()
+        eventually(lambda: "needs the label disk=big" in early.log)
+        old = self.start_pod({}, "--label=disk=big").ready()
+        early.ready()
         old.drain()
         broken = start("--label=disk=big", constructor="1 / 0")
         eventually(lambda: "cannot be constructed here" in broken.log)

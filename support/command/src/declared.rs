@@ -18,6 +18,13 @@ pub struct Terms {
     pub target: String,
     /// Whether the node is large enough for a replica.
     pub fits_here: bool,
+}
+
+/// What a node hands over with a declaration.
+#[doc(hidden)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Handover {
+    pub terms: Terms,
     /// Whether the node has yet to show that a replica starts with its real demands.
     pub needs_proof: bool,
 }

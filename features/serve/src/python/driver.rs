@@ -7,7 +7,7 @@ use std::time::Instant;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{CallError, DEADLINE_MAX, Fault, SpawnBoxed, Why};
 use mobula_command::Needs;
-use mobula_command::declared::Terms;
+use mobula_command::declared::Handover;
 use mobula_environments::DriverRequest;
 use mobula_node::{Node, NodeBuilder};
 use serde::Deserialize;
@@ -72,7 +72,7 @@ struct Start {
     token: Option<String>,
     /// Set if this node has declared the service.
     #[serde(default)]
-    declared: Option<Terms>,
+    declared: Option<Handover>,
 }
 
 #[derive(Deserialize)]
@@ -154,8 +154,8 @@ impl Start {
         }
         let (key, plan) =
             (format!("service {name}"), Plan { name, interface, settings, needs, is_detached });
-        if let Some(terms) = declared {
-            return declare(&request.node, plan, code, terms).await.map(|()| "null".into());
+        if let Some(handover) = declared {
+            return declare(&request.node, plan, code, handover).await.map(|()| "null".into());
         }
         if is_detached {
             return start_detached(&request.node, &plan, code).await;

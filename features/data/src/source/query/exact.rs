@@ -44,7 +44,9 @@ impl Exact {
         plan: Plan<'_>,
     ) -> Result<Option<Self>> {
         let fields = tables.iter().flat_map(|(_, table)| table.outline().schema.fields());
-        let fields = &fields.cloned().collect();
+        let text = sql.to_lowercase();
+        let fields =
+            &fields.filter(|it| text.contains(&it.name().to_lowercase())).cloned().collect();
         let rewriter =
             Rewriter { sql, sites: sites_to_try(sql, fields), one: neutral_factor(sql, fields) };
         let keys = BTreeSet::from_iter(rewriter.sites.iter().map(|site| site.key.as_str()));

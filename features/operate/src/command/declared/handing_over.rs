@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{ExponentialBackoff, Fault, SpawnBoxed};
-use mobula_command::declared::Terms;
+use mobula_command::declared::{Handover, Terms};
 use mobula_environments::{Python, script};
 use mobula_node::{Entrance, Node, Obstacle, WeakNode};
 use parking_lot::Mutex;
@@ -121,10 +121,10 @@ fn serving(declaration: &Declaration, labels: &[String]) -> Result<Command> {
     let target = target.clone().or_else(|| command.first().cloned()).unwrap_or_default();
     let fits_here = trial::fits_here(declaration, labels);
     let needs_proof = fits_here && !declaration.is_proven.load(Ordering::Relaxed);
-    let terms = Terms { target, fits_here, needs_proof };
+    let handover = Handover { terms: Terms { target, fits_here }, needs_proof };
     let more = vec!["--detach".into(), format!("--label={}", declaration.label())];
     let mut command = mobula(&declaration.words([flags.clone(), more].concat()))?;
-    command.env(TERMS_VARIABLE, serde_json::json!(terms).to_string());
+    command.env(TERMS_VARIABLE, serde_json::json!(handover).to_string());
     Ok(command)
 }
 

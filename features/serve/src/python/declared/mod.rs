@@ -22,7 +22,9 @@ use std::time::Duration;
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{ExponentialBackoff, Fault, SpawnBoxed};
-use mobula_command::declared::{Terms, declared_by, service_label, version_label_of, version_of};
+use mobula_command::declared::{
+    Handover, Terms, declared_by, service_label, version_label_of, version_of,
+};
 use mobula_node::roles::Roles;
 use mobula_node::{Entrance, Node, NodeBuilder, Obstacle, WeakNode, extension};
 use parking_lot::Mutex;
@@ -54,6 +56,7 @@ pub(super) struct DeclaredService {
     pub(super) code: Arc<Code>,
     version: String,
     terms: Terms,
+    needs_proof: bool,
     spec: StoredSpec,
     node: WeakNode,
     problem: Mutex<Obstacle>,
@@ -81,7 +84,7 @@ pub(super) async fn declare(
     node: &Node,
     plan: Plan,
     code: Code,
-    terms: Terms,
+    Handover { terms, needs_proof }: Handover,
 ) -> Result<(), Fault> {
     plan.settings.check(plan.interface)?;
     let version = own_version(node, &plan.name).filter(|_| plan.is_declared());
@@ -98,6 +101,7 @@ pub(super) async fn declare(
         code,
         version,
         terms,
+        needs_proof,
         spec,
         node: node.downgrade(),
         problem,
@@ -215,7 +219,7 @@ impl DeclaredService {
     /// DK-2.
     async fn become_ready(&self, deployment: &Deployment) {
         role::take(self).await;
-        if self.terms.needs_proof && !self.is_ready() {
+        if self.needs_proof && !self.is_ready() {
             proof::obtain(self, deployment).await;
         }
         while !self.is_ready() {
