@@ -5,7 +5,8 @@ Invariants:
   real outcome of that first, if it has begun. The cancellation follows where the task next waits for
   anything but a clean-up that has begun since. It is made again to the task that it was meant for, which may
   await this one. A child that waits for an operator gives no outcome, and the node warns of that.
-- **PWC-2** If such an output goes to a task whose own result nobody gets, the workflow has a warning.
+- **PWC-2** If a task ends with such an output or with the failure of a step, and no code reads how it has
+  ended, the workflow has a warning. That holds however the code has waited for the task.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakSet
 
+from .errors import StepFailed
 from .loop import Request, Task
 from .steps import Step
 
@@ -26,6 +28,8 @@ if TYPE_CHECKING:
 ONCE_FIRST = "mobula.once ends before a cancellation"
 # Those of 0.4.0 have waited only for a `once` step, only in its first cancellation, and not at their end.
 ALL_FIRST = "mobula.all that has begun ends before a cancellation"
+# A wait that is cancelled more often than this is in a scope of anyio, which does not stop by itself.
+REPEATS_MAX = 100
 
 
 class PutOff(NamedTuple):
@@ -56,6 +60,8 @@ class Cancellations:
         self.unheard: WeakSet[asyncio.Future[Any]] = WeakSet()
         #: The tasks that have got an outcome after their cancellation, and whether that was of a clean-up.
         self.late: dict[Task, bool] = {}
+        #: The tasks that have ended with outcomes which the code must learn of.
+        self.ended: list[Task] = []
 
     def waits_for_all(self) -> bool:
         """Whether this history follows PWC-1 in full."""
@@ -70,7 +76,7 @@ class Cancellations:
         """Returns the current task, whose earlier cancellations have been delivered or put off."""
         task = self._current_task()
         if task is not None:
-            task.requests, task.effect = (), None
+            task.requests, task.effect, task.inner_effects = (), None, []
         return task
 
     async def outcome_of_step(self, step: Step, cancellation: asyncio.CancelledError) -> Any:
@@ -84,8 +90,11 @@ class Cancellations:
         if future.cancelled():
             step.is_withdrawn = True
             execution.withdrawn.append(step.number)
+        repeats = 0
         while future.cancelled():
             step.waiter = future = execution.loop.create_future()
+            if (repeats := repeats + 1) > REPEATS_MAX:
+                self._pause_anyio_until(future)
             try:
                 await future
             except (asyncio.CancelledError, Exception):
@@ -120,11 +129,20 @@ class Cancellations:
             self.unheard.add(task)
             self._warn_if_effect_is_returned(task)
 
+    def note_end(self, task: Task) -> None:
+        """A task that only waits for others, as in `wait_for`, returns their outcomes as its own."""
+        effects = task.returned_effects()
+        if isinstance(task.creator, Task):
+            task.creator.inner_effects += effects
+        if effects or isinstance(task._exception, StepFailed):
+            self.ended.append(task)
+
     def warn_of_unread_results(self) -> None:
         """For the end of the workflow, when no code can ask for them any more (PWC-2)."""
-        for task in self.late:
-            if not task.is_heard:
-                self._warn_if_effect_is_returned(task)
+        for task in [it for it in self.ended if not it.is_read()]:
+            self._warn_if_effect_is_returned(task)
+            if isinstance(error := task._exception, StepFailed):
+                self.execution.warn(f'the step "{error.step}" has failed, but the code never learns of that')
 
     def cancel_put_off(self) -> bool:
         """Cancels the tasks again. Returns whether there has been any."""
@@ -145,6 +163,14 @@ class Cancellations:
             return execution.patched(ONCE_FIRST)
         return step.reports_outcome() and self.waits_for_all()
 
+    def _pause_anyio_until(self, future: asyncio.Future[Any]) -> None:
+        """A scope of anyio cancels its tasks again in each pass of the loop, which would never rest."""
+        ready: Any = self.execution.loop.ready
+        paused = [it for it in ready if getattr(it._callback, "__name__", "") == "_deliver_cancellation"]
+        for handle in paused:
+            ready.remove(handle)
+        future.add_done_callback(lambda _: ready.extend(paused))
+
     def _put_off(self, ends_clean_up: bool) -> None:
         if (task := self._current_task()) is None:
             return
@@ -159,9 +185,8 @@ class Cancellations:
         return task if isinstance(task, Task) else None
 
     def _warn_if_effect_is_returned(self, task: asyncio.Future[Any]) -> None:
-        has_returned = task.done() and not task.cancelled() and task.exception() is None
-        if has_returned and isinstance(task, Task) and task.effect is not None:
-            self._warn_of(task.effect)
+        for step in task.returned_effects() if isinstance(task, Task) else ():
+            self._warn_of(step)
 
     def _warn_of(self, step: Step) -> None:
         place = f'step {step.number}, "{step.name}" ({step.location}),'

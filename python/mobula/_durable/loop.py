@@ -65,11 +65,16 @@ class Task(asyncio.Task):  # type: ignore[type-arg]
     requests: tuple[Request, ...] = ()
     #: Its latest step, if that has had an effect which the code must learn of.
     effect: Step | None = None
-    #: Whether any code has asked for its result.
-    is_heard = False
+    #: Whether code has asked for its outcome, and whether a callback has, as that of a `gather` does.
+    is_heard = is_passed_on = False
+    #: What each `gather` or `shield` around it has raised in place of its result.
+    dropped_for: tuple[BaseException, ...] = ()
+    group: object = None
 
     def __init__(self, coroutine: Any, order: int, loop: Loop, **options: Any) -> None:
         self.order, self.creator = order, asyncio.current_task(loop)
+        #: The effects that its own tasks have returned since its latest step began.
+        self.inner_effects: list[Step] = []
         super().__init__(coroutine, loop=loop, **options)
 
     def __hash__(self) -> int:
@@ -80,8 +85,28 @@ class Task(asyncio.Task):  # type: ignore[type-arg]
         return super().__await__()
 
     def result(self) -> Any:
-        self.is_heard = True
+        self._note_reading(has_outcome=True)
         return super().result()
+
+    def exception(self) -> BaseException | None:
+        self._note_reading(has_outcome=self._exception is not None)
+        return super().exception()
+
+    def add_done_callback(self, callback: Any, /, **options: Any) -> None:
+        if getattr(callback, "__qualname__", "").startswith("TaskGroup."):
+            self.group = getattr(callback, "__self__", callback)
+        super().add_done_callback(callback, **options)
+
+    def returned_effects(self) -> list[Step]:
+        has_returned = self.done() and not self.cancelled() and self._exception is None
+        return [it for it in (self.effect, *self.inner_effects) if it and has_returned]
+
+    def is_read(self) -> bool:
+        """Whether any code has learnt how it has ended. A group that ends well says that of all its tasks."""
+        if self.dropped_for and not self.is_heard:
+            return all(it is self._exception for it in self.dropped_for)
+        is_in_sound_group = self.group is not None and not getattr(self.group, "_aborting", False)
+        return self.is_heard or self.is_passed_on or is_in_sound_group
 
     def cancel(self, *args: Any, **options: Any) -> bool:
         tasks, earlier = self.passed_on or ((), self.cancellations())
@@ -102,6 +127,10 @@ class Task(asyncio.Task):  # type: ignore[type-arg]
     def cancellations(self) -> int:
         """Before Python 3.11 they are not counted, and nothing takes one back."""
         return int(getattr(self, "cancelling", int)())
+
+    def _note_reading(self, has_outcome: bool) -> None:
+        self.is_heard |= asyncio.current_task(self.get_loop()) is not None
+        self.is_passed_on |= has_outcome
 
 
 class Timer(asyncio.TimerHandle):
@@ -164,7 +193,7 @@ class Loop(asyncio.AbstractEventLoop):
     def create_task(self, coro: Any, **options: Any) -> Task:
         task = Task(coro, next(self.task_numbers), loop=self, **options)
         self.tasks[task] = None
-        task.add_done_callback(self.tasks.pop)
+        task.add_done_callback(self._note_end)
         return task
 
     def time(self) -> float:
@@ -187,6 +216,10 @@ class Loop(asyncio.AbstractEventLoop):
         error = context.get("exception")
         if not self.is_unloaded and not isinstance(error, asyncio.CancelledError):
             log.error("in a workflow: %s", context["message"], exc_info=error)
+
+    def _note_end(self, task: Task) -> None:
+        del self.tasks[task]
+        self.owner.cancellations.note_end(task)
 
     def _timer_handle_cancelled(self, timer: Timer) -> None:
         timer.stop()
@@ -214,9 +247,11 @@ def make_asyncio_repeatable() -> None:
             wait=_with_tasks_in_order(module.wait),
             as_completed=_with_tasks_in_order(module.as_completed),
             wait_for=_with_own_wait_for(module.wait_for),
+            shield=_with_dropped_task_noted(module.shield),
         )
     gathering = vars(asyncio.tasks)["_GatheringFuture"]
     gathering.__hash__, gathering.cancel = _hash_of_gathering, _with_lost_outcomes_reported(gathering.cancel)
+    gathering.set_exception = _fail_gathering
 
 
 def _with_tasks_in_order(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -273,9 +308,38 @@ def _with_lost_outcomes_reported(cancel: Callable[..., bool]) -> Callable[..., b
         loop = gathering.get_loop()
         if isinstance(loop, Loop) and not gathering.done():
             loop.owner.cancellations.note_unheard(gathering._children)
+            gathering.reason = options.get("msg")
         return cancel(gathering, *args, **options)
 
     return call
+
+
+def _with_dropped_task_noted(shield: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(shield)
+    def call(arg: Any, **options: Any) -> Any:
+        if not is_in_workflow():
+            return shield(arg, **options)
+        outer = shield(inner := asyncio.ensure_future(arg), **options)
+        outer.add_done_callback(lambda _: outer.cancelled() and _drop(inner, asyncio.CancelledError()))
+        return outer
+
+    return call
+
+
+def _fail_gathering(gathering: asyncio.Future[Any], error: BaseException) -> None:
+    if isinstance(gathering.get_loop(), Loop):
+        _drop(gathering, error)
+        # A scope of anyio knows its cancellation by the message, which a task that has returned lacks.
+        if isinstance(error, asyncio.CancelledError) and (reason := getattr(gathering, "reason", None)):
+            error.args = error.args or (reason,)
+    asyncio.Future.set_exception(gathering, error)
+
+
+def _drop(future: asyncio.Future[Any], error: BaseException) -> None:
+    if isinstance(future, Task):
+        future.dropped_for += (error,)
+    for child in getattr(future, "_children", ()):
+        _drop(child, error)
 
 
 def _hash_of_gathering(future: asyncio.Future[Any]) -> int:
