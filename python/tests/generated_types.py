@@ -6,6 +6,8 @@ A `Shape` stands for a type, and a value is a function of a `Release`, which has
 import dataclasses
 import datetime as dt
 import enum
+import sys
+import types
 from collections import deque
 from collections.abc import Mapping
 from decimal import Decimal
@@ -42,12 +44,24 @@ class Harbour(dt.tzinfo):
 
 
 class Release:
-    """The newer release has added or renamed some fields, and lists the members of unions in reverse."""
+    """The newer release has changed some classes, and lists the members of unions in reverse."""
 
     def __init__(self, is_newer):
         self.is_newer, self.classes = is_newer, {}
         #: Whether values are built as they would come from the older release.
         self.reads_older = False
+        #: Whether the validators that it has added refuse every value.
+        self.is_checking = False
+        self.module = types.ModuleType("generated_release")
+
+    def deploy(self):
+        """Lets its classes be found by their names."""
+        sys.modules[self.module.__name__] = self.module
+
+    def define(self, cls):
+        cls.__module__ = self.module.__name__
+        setattr(self.module, cls.__name__, cls)
+        return cls
 
 
 class Shape(NamedTuple):
@@ -178,13 +192,28 @@ def make_class(flavour, name, fields, defaults, attributes):
 
 
 def record(flavour, name, first, second, change, notes):
-    """Its field `a` is in both releases. `change` says what becomes of the second one."""
+    """Its field `a` is in both releases. `change` says what becomes of the second one, or of the class."""
     has_defaults = flavour not in ("named tuple", "typed dict")
     change = change if has_defaults else "none"
 
     def second_name(release):
-        names = {"none": "bb", "added": (None, "b"), "renamed": "bc", "declared": "bc"}
-        return names[change][release.is_newer]
+        names = {"none": "bb", "added": (None, "b"), "renamed": "bc", "declared": "bc", "retyped": "bc"}
+        return names.get(change, "bb")[release.is_newer]
+
+    def check(release, made):
+        if release.is_checking:
+            raise ValueError("it has expired")
+        return made
+
+    def subclass(release):
+        """The newer release may have renamed it, and may have said so."""
+        is_renamed = release.is_newer and change != "subclass"
+        own_name = f"{name}{'Renamed' if is_renamed else 'Sub'}"
+        if own_name not in release.classes:
+            former = (f"{name}Sub",) if is_renamed and change == "declared subclass" else ()
+            namespace = {"__former_names__": former, "__module__": __name__}
+            release.classes[own_name] = release.define(type(own_name, (kind(release),), namespace))
+        return release.classes[own_name]
 
     def kind(release):
         if name not in release.classes:
@@ -192,7 +221,13 @@ def record(flavour, name, first, second, change, notes):
             fields = {"a": first.kind(release), **dict.fromkeys(defaults, Optional[second.kind(release)])}
             is_declared = change == "declared" and release.is_newer
             attributes = {"__renamed_fields__": {"b": "c"}} if is_declared else {}
-            release.classes[name] = make_class(flavour, name, fields, defaults, attributes)
+            if change == "retyped" and release.is_newer:
+                fields["c"] = Optional[bool]
+            if change == "validated" and release.is_newer and "model" in flavour:
+                attributes = {"check": pydantic.model_validator(mode="after")(lambda it: check(release, it))}
+            elif change == "validated" and release.is_newer:
+                attributes = {"__post_init__": lambda it: check(release, it)}
+            release.classes[name] = release.define(make_class(flavour, name, fields, defaults, attributes))
         return release.classes[name]
 
     def value(a, b, is_unset, note):
@@ -200,7 +235,7 @@ def record(flavour, name, first, second, change, notes):
             # The older release cannot have set a field that it lacks.
             is_left_out = has_defaults and (is_unset or (change == "added" and release.reads_older))
             fields = {"a": a(release), None if is_left_out else second_name(release): b(release)}
-            cls = kind(release)
+            cls = subclass(release) if "subclass" in change else kind(release)
             made = getattr(cls, "model_construct", cls)(**{key: it for key, it in fields.items() if key})
             if note is not None and has_defaults:
                 (setattr if "model" in flavour else object.__setattr__)(made, "_note", note)

@@ -220,7 +220,7 @@ class Renaming(unittest.TestCase):
             stored = values.unpacked(values.encode(state, cart, "it", kept=kept))
             self.assertEqual(stored["orders"], [{"paid": 0, "cents": 500}, {"paid": 0, "cents": 7}])
 
-    def test_a_field_is_only_taken_for_the_former_name_of_one_that_could_hold_its_value(self):
+    def test_a_renamed_field_is_refused_if_it_has_the_same_shape_and_is_otherwise_reported(self):
         shapes = [
             [(str, "none")],
             [(bool, True)],
@@ -235,8 +235,9 @@ class Renaming(unittest.TestCase):
                 if shape == new_shape:
                     self.assertRaisesRegex(Mismatch, "has `old`.* lacks `new`", deployed, stored, order)
                 else:
-                    data = values.encode(stored, type(stored), "it")
-                    self.assertEqual(values.decode(data, order, self.fail), order())
+                    data, warnings = values.encode(stored, type(stored), "it"), []
+                    self.assertEqual(values.decode(data, order, warnings.append), order())
+                    self.assertRegex(*warnings, "has `old`.* lacks `new`")
 
     def test_a_field_whose_stored_shape_is_open_may_have_had_any_name(self):
         as_text = pydantic.PlainSerializer(str)

@@ -10,17 +10,20 @@ import os
 import tempfile
 import unittest
 from collections import Counter
+from functools import partial
 from unittest import mock
 
 import mobula
-from generated_types import CLOCK, MOMENT, NOTES, Release, shapes, shown
+from generated_types import CLOCK, KEYS, MOMENT, NOTES, Release, shapes, shown
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.configuration import set_hypothesis_home_dir
 from mobula._durable import values
+from mobula._durable.classes import is_record
 from mobula._durable.reading import Mismatch
 from mobula._streams.events import encode_plain
 from mobula._streams.states import codec_of
+from mobula.agents._values import Forms
 
 # Hypothesis would keep its caches in the repository.
 CACHES = tempfile.TemporaryDirectory()
@@ -63,6 +66,22 @@ def rolled_back_stream(state, older, change):
     read, kept = codec.load_state(json.loads(encode_plain(newer.dump(state))))
     change(read)
     return newer.load(json.loads(encode_plain(codec.dump(read, kept))))
+
+
+class FormsByFields(Forms):
+    """Stores each record as adapters store one whose annotations do not describe its fields."""
+
+    def _by_codec(self, value):
+        return self._by_fields(value) if is_record(type(value)) else super()._by_codec(value)
+
+
+#: How a value of a type is written, and how that is read by a type.
+WAYS = {
+    "result": (lambda it, kind: values.encode(it, kind, "it"), values.decode),
+    "signal": (lambda it, _: values.encode_signal("it", it), partial(values.decode_sent, is_new=True)),
+    "form": (lambda it, _: Forms().form_of(it), lambda form, _, warn: Forms(warn).value_of(form)),
+    "fields": (lambda it, _: FormsByFields().form_of(it), lambda form, _, warn: Forms(warn).value_of(form)),
+}
 
 
 def move(state):
@@ -126,6 +145,45 @@ class Generated(unittest.TestCase):
 
         run()
         self.assert_mostly_equal()
+
+    def test_a_new_type_a_subclass_or_a_validator_changes_no_value_in_silence(self):
+        # PV-4 and PV-5.
+        changes = ["retyped", "subclass", "renamed subclass", "declared subclass", "validated", "renamed"]
+
+        @seeded
+        @given(shapes(changes, leaves=KEYS[1:]), st.data())
+        def run(shape, data):
+            older, newer, build = Release(is_newer=False), Release(is_newer=True), data.draw(shape.values)
+            for way in WAYS:
+                self.outcomes[way, self.outcome_of_deploy(way, shape, build, older, newer)] += 1
+
+        run()
+        for way in WAYS:
+            self.assertGreater(self.outcomes[way, "equal"], EXAMPLES / 4, way)
+            self.assertGreater(self.outcomes[way, "reported"], 0, way)
+
+    def outcome_of_deploy(self, way, shape, build, older, newer):
+        (write, read), warnings = WAYS[way], []
+        values._reported.cache_clear()
+        newer.is_checking = False
+        expected, value = build(newer), build(older)
+        try:
+            older.deploy()
+            with mock.patch.object(logging.getLogger("mobula.workflows"), "warning") as logged:
+                stored = write(value, shape.kind(older))
+            newer.deploy()
+            newer.is_checking = way != "signal"
+            found = read(stored, shape.kind(newer), warn=warnings.append)
+        except (mobula.SerializationError, Mismatch):
+            return "refused"
+        except (AttributeError, TypeError, ValueError):
+            # An adapter stops its run at any error, such as that of a class which is gone.
+            self.assertIn(way, ("form", "fields"))
+            return "refused"
+        if warnings or logged.called:
+            return "reported"
+        self.assertEqual(shown(found), shown(expected), way)
+        return "equal"
 
     def test_a_rollback_that_moves_values_loses_nothing_or_refuses_them(self):
         # PV-3.

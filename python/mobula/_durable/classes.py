@@ -153,6 +153,12 @@ def class_beside(kind: type, name: str) -> type | None:
     return other if is_record(other) else None
 
 
+@lru_cache(maxsize=1024)
+def has_fields_of_base(kind: Any) -> bool:
+    """Whether this is a dataclass that adds no fields to one of its bases."""
+    return any(keys_of(it) == keys_of(kind) for it in kind.__mro__[1:] if hasattr(it, "__dataclass_fields__"))
+
+
 def subclasses_of(kind: type) -> list[type]:
     """The subclasses at any depth that the imported modules have under their names."""
     direct: list[type] = type.__subclasses__(kind)

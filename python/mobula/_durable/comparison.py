@@ -42,6 +42,8 @@ class Use(Enum):
     STATE = auto()
     #: An argument or a signal. Release 0.5.0 knows a repeat by its bytes, so it gets no marks of changes.
     SENT = auto()
+    #: The same, where only the receiver states a type, which may be a base of the value's class.
+    UNTYPED = auto()
     #: Its writer compares the result with the value, so no attribute may follow the fields.
     TRIAL = auto()
     #: Only for the hash that release 0.5.0 gave to a call. It stored whatever would be lost.
@@ -327,7 +329,7 @@ def _standard(value: Any) -> Any:
 
 def _retyped(value: Any, rebuilt: Any) -> str:
     names = f"is of type {type(value).__name__}, and would come back as {type(rebuilt).__name__}"
-    return f"{names}: state its type in an annotation"
+    return f"{names}: state its type in an annotation, or if that is not yours to change, pass plain values"
 
 
 def _changed(value: Any) -> str:

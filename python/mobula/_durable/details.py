@@ -7,7 +7,8 @@ This is a stored format. The details of a value are a map that may have these en
 - "maxlen": the bound of a deque.
 - "unset": the stored keys of the fields of a model that were not set.
 - "attributes": the attributes of a record that are no fields, which `attributes.py` writes and reads.
-- "is_variant": true for a subclass of the declared dataclass that has the same fields.
+- "is_variant": true for a dataclass that has the fields of its base, and may be declared as that.
+- "replaced": for each unknown field that may have been renamed, a field that got its default instead.
 - "waived": the checks that a record no longer has to pass, which `waivers.py` describes.
 """
 

@@ -6,12 +6,12 @@ They belong to the object that was read with them, wherever the code moves it, a
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
 from typing import Any
 
-from .classes import SCALARS, fields_of
-from .names import COLLECTIONS, bare
+from .classes import fields_of
+from .details import Details
+from .names import bare, objects_in
 from .reading import Mismatch, Record
 
 
@@ -40,17 +40,17 @@ class Kept:
 
         Raises `Mismatch` if several objects could be that copy.
         """
-        present = {id(it): it for it in _objects_in(state)}
+        present = {id(it): it for it in objects_in(state)}
         gone = [it for key, it in self._records.items() if it.unknown and key not in present]
         new = [it for key, it in present.items() if key not in self._records]
         records = {key: self._records.get(key) or Record(it, {}) for key, it in present.items()}
         holders = _holders_of_values(new) if gone else {}
-        for original, unknown, unset in gone:
+        for original, unknown, details in gone:
             copies = _copies_of(original, holders) or _only_successor(original, gone, new)
             if len(copies) > 1 or (copies and records[id(copies[0])].unknown):
                 raise _unclear(original, unknown)
             for copy in copies:
-                records[id(copy)] = Record(copy, unknown, unset)
+                records[id(copy)] = Record(copy, unknown, details)
         self._records = records
 
     def add_to(self, stored: dict[Any, Any], value: Any) -> None:
@@ -61,22 +61,13 @@ class Kept:
             if type(value) is not dict or (key in value and value[key] == bare(it)):
                 stored[key] = it
 
-    def unset_of(self, value: Any) -> Sequence[str]:
-        """The unknown fields of an object that were not set in the model that has written them."""
+    def with_details(self, details: Details, value: Any) -> Details:
+        """Returns the details of an object together with those of its unknown fields."""
         record = self._records.get(id(value))
-        return record.unset if record else ()
-
-
-def _objects_in(value: Any) -> Iterator[Any]:
-    """Yields the records and the dicts in a value."""
-    parts = fields_of(value)
-    if parts is not None or isinstance(value, Mapping):
-        yield value
-        value = list((value if parts is None else parts).values())
-    if isinstance(value, COLLECTIONS):
-        for it in value:
-            if type(it) not in SCALARS:
-                yield from _objects_in(it)
+        if record is None or not record.details:
+            return details
+        unset = sorted([*details.get("unset", ()), *record.details["unset"]])
+        return {key: it for key, it in {**details, **record.details, "unset": unset}.items() if it}
 
 
 def _own_values(record: Any) -> list[tuple[str, int]]:

@@ -29,8 +29,8 @@ from .classes import (
 )
 from .model_types import Members, classes_in, field_types, members_in, options_of, stored_names
 from .names import EXTRA, Named, as_named, bare, named_parts
-from .reading import Doubt, Mismatch, Reader, Reading, other_class
-from .waivers import waive_for
+from .reading import Doubt, Mismatch, Reader, Reading, other_class, renaming
+from .waivers import Failure, waive_for
 
 ReaderOf = Callable[[Any], Reader]
 
@@ -50,7 +50,7 @@ def model_reader(kind: Any, reader_of: ReaderOf) -> Reader:
     return read
 
 
-def _validated(kind: Any, stored: Any, reading: Reading) -> tuple[Any, Collection[str]]:
+def _validated(kind: Any, stored: Any, reading: Reading) -> tuple[Any, Collection[Failure]]:
     """Returns the model, and the checks that it has not passed."""
     try:
         text = json.dumps(bare(stored))
@@ -134,7 +134,7 @@ class _Preparation:
 class _Review:
     """Follows a model to correct the members of its unions, restore details and find unread fields."""
 
-    def __init__(self, reading: Reading, reader_of: ReaderOf, waived: Collection[str]) -> None:
+    def __init__(self, reading: Reading, reader_of: ReaderOf, waived: Collection[Failure]) -> None:
         self.reading, self.reader_of, self.waived = reading, reader_of, waived
 
     def record(self, record: Any, stored: Any) -> None:
@@ -152,8 +152,15 @@ class _Review:
                 reviewed = self._at(f".{name}", value, parts[key], members, is_instance)
                 if reviewed is not value:
                     object.__setattr__(record, name, reviewed)
-        if not is_root_model(kind):
-            self.reading.note(record, stored, *_differences(record, parts, is_instance))
+        if is_root_model(kind):
+            return
+        unknown, missing, is_converted = _differences(record, parts, is_instance)
+        self.reading.note(record, stored, {} if is_converted else unknown, missing)
+        if is_converted and is_instance and (pairs := [(old, new) for old in unknown for new in missing]):
+            # Nothing shows which of the unknown fields the validator has read.
+            self.reading.doubts.append(
+                f"{renaming(kind.__name__, pairs)}, or let its validator fill them all"
+            )
 
     def _at(self, path: str, value: Any, stored: Any, members: Members, is_named: bool) -> Any:
         """`is_named` says that a part without a name was a plain value."""
@@ -239,28 +246,34 @@ def _in_order(items: Collection[Any], content: list[Any]) -> list[tuple[Any, Any
     return []
 
 
-def _differences(record: Any, stored: dict[Any, Any], is_named: bool) -> tuple[dict[Any, Any], list[str]]:
-    """Returns the stored fields that the record has not read, and its fields that have got their defaults."""
+def _differences(
+    record: Any, stored: dict[Any, Any], is_named: bool
+) -> tuple[dict[Any, Any], list[str], bool]:
+    """Returns the unread fields, those that have got defaults, and whether a validator has filled any."""
     kind: Any = type(record)
     keys = keys_of(kind)
     if stored.keys() == set(keys.values()):
-        return {}, []
+        return {}, [], False
     if not is_model(kind):
-        known = {key for name in keys for key in (name, *_aliases(kind, name))}
-        missing = [name for name in keys if stored.keys().isdisjoint((name, *_aliases(kind, name)))]
-        return {key: it for key, it in stored.items() if key not in known}, missing
+        return (*unmatched_fields(kind, stored), False)
     given = record.model_fields_set & keys.keys()
     sources = {name: {name, keys[name], *_aliases(kind, name)} for name in given}
-    if any(stored.keys().isdisjoint(it) for it in sources.values()):
-        # A validator has filled a field, so the model converts older forms by itself.
-        return {}, []
+    is_converted = any(stored.keys().isdisjoint(it) for it in sources.values())
     computed = kind.__pydantic_decorators__.computed_fields
     known = {*keys.values(), *computed}.union(*sources.values())
     unknown = {key: it for key, it in stored.items() if key not in known}
     if record.__pydantic_extra__ is not None:
         unknown = {key: it for key, it in unknown.items() if is_named and getattr(it, "name", "") != EXTRA}
     missing = [name for name, it in kind.model_fields.items() if name not in given and not it.exclude]
-    return unknown, [name for name in missing if keys[name] not in stored]
+    return unknown, [name for name in missing if keys[name] not in stored], is_converted
+
+
+def unmatched_fields(kind: Any, stored: dict[Any, Any]) -> tuple[dict[Any, Any], list[str]]:
+    """Returns the stored fields that a class knows by no name or alias, and its fields that are missing."""
+    sources = {name: (name, key, *_aliases(kind, name)) for name, key in keys_of(kind).items()}
+    known = {key for it in sources.values() for key in it}
+    missing = [name for name, it in sources.items() if stored.keys().isdisjoint(it)]
+    return {key: it for key, it in stored.items() if key not in known}, missing
 
 
 def _aliases(kind: Any, name: str) -> list[Any]:

@@ -22,7 +22,7 @@ from collections.abc import Iterator, Mapping
 from itertools import accumulate, count
 from typing import TYPE_CHECKING, Any
 
-from .classes import SCALARS, fields_of, is_root_model, keys_of, stored_name
+from .classes import SCALARS, fields_of, has_fields_of_base, is_root_model, keys_of, stored_name
 from .details import Details, details_of
 
 if TYPE_CHECKING:
@@ -63,6 +63,10 @@ class Named:
         copy.source = self
         return copy
 
+    def first_origin(self) -> int:
+        """Like `origin`, also for a copy."""
+        return self.origin if self.source is None else self.source.first_origin()
+
     def mark_as_member(self) -> None:
         self.is_member = True
         if self.source is not None:
@@ -79,9 +83,7 @@ def with_names(value: Any, plain: Any, kept: Kept | None = None) -> Any:
         kept.add_to(content, value)
     if kind is list or kind is dict:
         return content
-    details = details_of(value)
-    if kept is not None and (unset := kept.unset_of(value)):
-        details = {**details, "unset": sorted([*details.get("unset", ()), *unset])}
+    details = details_of(value) if kept is None else kept.with_details(details_of(value), value)
     return Named(stored_name(kind), content, False, details, id(value))
 
 
@@ -104,6 +106,26 @@ def add_attributes(stored: Any, attributes: Mapping[int, dict[str, str]]) -> Non
     for part in named_parts(stored) if attributes else ():
         if part.origin in attributes:
             part.details = {**part.details, "attributes": attributes[part.origin]}
+
+
+def objects_in(value: Any) -> Iterator[Any]:
+    """Yields the records and the dicts in a value."""
+    parts = fields_of(value)
+    if parts is not None or isinstance(value, Mapping):
+        yield value
+        value = list((value if parts is None else parts).values())
+    if isinstance(value, COLLECTIONS):
+        for it in value:
+            if type(it) not in SCALARS:
+                yield from objects_in(it)
+
+
+def mark_variants(stored: Any, value: Any) -> None:
+    """Lets each subclass in the result of `with_names` keep its class if the receiver declares its base."""
+    variants = {id(it) for it in objects_in(value) if has_fields_of_base(it.__class__)}
+    for part in named_parts(stored) if variants else ():
+        if part.origin in variants:
+            part.details = {**part.details, "is_variant": True}
 
 
 def drop_details(stored: Any) -> None:

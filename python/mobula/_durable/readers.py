@@ -8,12 +8,13 @@ import dataclasses
 import datetime
 import sys
 import typing
+from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
-from functools import lru_cache
+from functools import cache, lru_cache, partial
 from pathlib import Path, PurePath
 from types import GenericAlias, SimpleNamespace
-from typing import Any, Callable, get_args, get_origin, get_type_hints
+from typing import Any, Callable, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from .attributes import Unstated
@@ -21,7 +22,7 @@ from .classes import UNIONS, hints_of, is_model, keys_of, name_of, names_of, pas
 from .comparison import SETS
 from .models import model_reader
 from .names import Named, as_named, bare, has_names
-from .reading import Mismatch, Reader, Reading, Record, read_at
+from .reading import Mismatch, Reader, Reading, Record, other_class, read_at
 from .unions import union_reader
 
 __all__ = ["Mismatch", "is_model", "name_of", "reader_of"]
@@ -96,7 +97,7 @@ def _class_reader(kind: type, arguments: tuple[Any, ...]) -> Reader | None:
     if is_model(kind):
         return model_reader(kind, reader_of)
     if dataclasses.is_dataclass(kind):
-        return _dataclass(kind)
+        return _dataclass(kind, arguments)
     if issubclass(kind, tuple) and hasattr(kind, "_fields"):
         return _named_tuple(kind)
     if issubclass(kind, dict) and hasattr(kind, "__total__"):
@@ -240,6 +241,17 @@ def _readers_of_fields(kind: type) -> dict[str, Reader]:
     }
 
 
+def _readers_with_types(kind: Any, types: tuple[Any, ...]) -> dict[str, Reader]:
+    """The same for a generic dataclass. Whatever its `types` are, a type variable also takes plain values."""
+    readers, bound = dict(_readers_of_fields(kind)), dict(zip(getattr(kind, "__parameters__", ()), types))
+    for name in readers if bound else ():
+        with suppress(KeyError, TypeError):
+            holder: Any = GenericAlias(list, hints_of(kind)[name])
+            filled = holder[tuple(Union[bound[it], Any] for it in holder.__parameters__)]
+            readers[name] = reader_of(*get_args(filled))
+    return readers
+
+
 def _check_fields(kind: type) -> None:
     """Refuses a class before a value of it exists. It may refer to itself."""
     if kind not in _being_checked:
@@ -250,9 +262,11 @@ def _check_fields(kind: type) -> None:
             _being_checked.discard(kind)
 
 
-def _read_fields(kind: type, stored: dict[Any, Any], reading: Reading) -> dict[str, Any]:
+def _read_fields(
+    kind: type, stored: dict[Any, Any], reading: Reading, readers: dict[str, Reader] | None = None
+) -> dict[str, Any]:
     """Leaves out the fields that the class does not have."""
-    readers, fields, was_exact = _readers_of_fields(kind), {}, reading.is_exact
+    readers, fields, was_exact = readers or _readers_of_fields(kind), {}, reading.is_exact
     # Once a class has chosen the member of a union, its fields may have changed like any others.
     reading.is_exact = was_exact and issubclass(kind, dict)
     try:
@@ -265,20 +279,21 @@ def _read_fields(kind: type, stored: dict[Any, Any], reading: Reading) -> dict[s
     return fields
 
 
-def _dataclass(kind: Any) -> Reader:
+def _dataclass(kind: Any, types: tuple[Any, ...]) -> Reader:
     _check_fields(kind)
     past, keys = past_of(kind), keys_of(kind)
     later = [field.name for field in dataclasses.fields(kind) if not field.init]
+    readers = cache(partial(_readers_with_types, kind, types))
 
     def read(stored: Any, reading: Reading) -> Any:
         if (
             type(stored) is Named
             and stored.name not in names_of(kind)
-            and (variant := _variant(kind, stored))
+            and (variant := _variant(kind, stored, reading))
         ):
             return reader_of(variant)(stored, reading)
         content = past.updated(_expect(reading.content(stored, kind), (dict,), kind.__name__))
-        fields = _read_fields(kind, content, reading)
+        fields = _read_fields(kind, content, reading, readers())
         arguments = {name: it for name, it in fields.items() if name not in later} if later else fields
         try:
             made = reading.constructed(kind, arguments, stored)
@@ -293,11 +308,17 @@ def _dataclass(kind: Any) -> Reader:
     return read
 
 
-def _variant(kind: Any, stored: Named) -> type | None:
-    """The subclass with the same fields that was or is being written in place of a dataclass."""
+def _variant(kind: Any, stored: Named, reading: Reading) -> type | None:
+    """The subclass that was or is being written in place of a dataclass, whose fields it had at that time."""
     if not stored.origin and "is_variant" not in stored.details:
         return None
-    found = {it for it in subclasses_of(kind) if stored.name in names_of(it) and keys_of(it) == keys_of(kind)}
+    subclasses = subclasses_of(kind)
+    alike = [it for it in subclasses if keys_of(it) == keys_of(kind)]
+    named = {it for it in subclasses if stored.name in names_of(it)}
+    found = named.intersection(alike) or (set() if stored.origin else named)
+    if not found and alike and not (stored.origin or reading.rules.is_sent or reading.is_exact):
+        # One of them may be the class under its new name.
+        raise other_class(stored.name, kind.__name__)
     if len(found) != 1:
         return None
     stored.details = {**stored.details, "is_variant": True}

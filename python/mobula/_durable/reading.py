@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from typing import Any, Callable, NamedTuple
 
 from .attributes import restore_attributes
 from .classes import class_beside, is_record, names_of, past_of
-from .details import with_details
-from .names import Named, as_named, named_parts
+from .details import Details, with_details
+from .names import NO_DETAILS, Named, as_named, named_parts
 from .origins import note_stored
 from .shapes import may_hold
-from .waivers import Waiver, waive_for
+from .waivers import Waiver, failures_of, waive_for
 
 
 class Mismatch(Exception):
@@ -47,12 +47,12 @@ class Record(NamedTuple):
 
     value: Any
     unknown: dict[Any, Any]
-    #: Those of them that were not set.
-    unset: Sequence[str] = ()
+    #: What is stored about those fields: the entries "unset" and "replaced" of `details.py`.
+    details: Details = NO_DETAILS
 
 
 class Reading:
-    __slots__ = ("doubts", "has_waived", "is_exact", "members", "needs_names", "records", "rules")
+    __slots__ = ("doubts", "has_waived", "is_exact", "losses", "members", "needs_names", "records", "rules")
 
     def __init__(self, rules: Rules, is_exact: bool = False) -> None:
         self.rules = rules
@@ -63,6 +63,8 @@ class Reading:
         self.records: list[Record] = []
         #: What the rules let pass, although it may be wrong.
         self.doubts: list[str] = []
+        #: The keys that dicts lose as they become records.
+        self.losses: list[Mismatch] = []
         #: Whether the value would be read differently without its names.
         self.needs_names = False
         #: Whether a record has been built despite one of its checks.
@@ -73,6 +75,7 @@ class Reading:
         self.members += trial.members
         self.records += trial.records
         self.doubts += trial.doubts
+        self.losses += trial.losses
         self.needs_names |= trial.needs_names
         self.has_waived |= trial.has_waived
 
@@ -106,7 +109,9 @@ class Reading:
         """Says which checks this record need not pass. None if it has to pass all."""
         if self.rules.is_accepted:
             return Waiver(None)
-        checks = {check for part in named_parts(stored) for check in part.details.get("waived", ())}
+        # Only the process that has read a record knows how it has failed.
+        found = (failures_of(it.first_origin()) or it.details.get("waived", ()) for it in named_parts(stored))
+        checks = {check for it in found for check in it}
         return Waiver(checks) if checks else None
 
     def constructed(self, kind: Any, arguments: dict[str, Any], stored: Any) -> Any:
@@ -125,15 +130,15 @@ class Reading:
         """Raises `Mismatch` unless a value that was stored as another class may be read as this one."""
         if self.is_exact or named.is_member:
             raise other_class(named.name, kind.__name__)
-        if self.rules.is_sent and is_record(kind) and type(named.content) is dict:
-            # A sender cannot know whether its class is a member of a union. A name that the program no
-            # longer has may be a former one, or that of the sender's own copy of the class.
-            other = class_beside(kind, named.name)
-            if other is None:
-                remedy = f'if they are the same, give it `__former_names__ = ("{named.name}",)`'
-                self.doubts.append(f"was sent as {named.name}, and is read as {kind.__name__}: {remedy}")
-            elif kind not in other.__mro__ and other not in kind.__mro__:
+        if is_record(kind) and type(named.content) is dict:
+            # A sender cannot know whether its class is a member of a union.
+            other = class_beside(kind, named.name) if self.rules.is_sent else None
+            if other is not None and kind not in other.__mro__ and other not in kind.__mro__:
                 raise other_class(named.name, kind.__name__)
+            remedy = f'if they are the same, give it `__former_names__ = ("{named.name}",)`'
+            remedy = remedy if other is None else "declare a union of the classes"
+            verb = "sent" if self.rules.is_sent else "stored"
+            self.doubts.append(f"was {verb} as {named.name}, and is read as {kind.__name__}: {remedy}")
 
     def note_fields(self, record: Any, stored: Any, content: dict[Any, Any], fields: dict[str, Any]) -> None:
         """Like `note`, for a dataclass with these `fields` that was read from this `content`."""
@@ -145,22 +150,31 @@ class Reading:
 
     def note(self, record: Any, stored: Any, unknown: dict[Any, Any], missing: Collection[str]) -> None:
         """Notes a record that has been read. Raises `Doubt` if one of its fields seems to be renamed."""
-        unset = stored.details.get("unset", ()) if unknown and type(stored) is Named else ()
-        self.records.append(Record(record, unknown, [key for key in unset if key in unknown]))
         if not unknown:
-            return
+            return self.records.append(Record(record, unknown))
         kind: Any = type(record)
+        details = stored.details if type(stored) is Named else NO_DETAILS
+        # An entity stores the default with its next change, which must not end the warning.
+        earlier = [(old, new) for old, new in details.get("replaced", {}).items() if old in unknown]
+        replaced = [*earlier, *((old, new) for new in missing for old in unknown)]
+        unset = [key for key in details.get("unset", ()) if key in unknown]
+        self.records.append(Record(record, unknown, {"unset": unset, "replaced": dict(replaced)}))
         is_instance = type(stored) is Named and stored.name in names_of(kind)
         for old in unknown.keys() & past_of(kind).renamed.keys():
             self.doubts.append(_stored_twice(kind, old))
         if pairs := [(old, new) for new in missing for old, it in unknown.items() if may_hold(kind, new, it)]:
-            problem = _renaming(kind.__name__, pairs)
+            problem = renaming(kind.__name__, pairs)
             if (is_instance or not self.rules.is_sent) and not self.rules.is_lenient:
                 raise Doubt(problem)
             self.doubts.append(problem)
+        elif pairs := [(old, new) for old, new in replaced if old not in past_of(kind).renamed]:
+            self.doubts.append(renaming(kind.__name__, pairs))
         elif is_instance and self.rules.is_sent:
             remedy = "deploy the code that has it, or list it in `__retired_fields__`"
             self.doubts.append(f"has `{next(iter(unknown))}`, which {kind.__name__} does not know: {remedy}")
+        if not is_instance:
+            keys = ", ".join(f"`{it}`" for it in unknown)
+            self.losses.append(Mismatch(f"has {keys}, which {kind.__name__} does not know and leaves out"))
 
     def as_set(self, kind: type, items: list[Any]) -> Any:
         """Raises `Doubt` if items would become one because they differ only in unknown fields."""
@@ -198,7 +212,7 @@ def _stored_twice(kind: type, old: str) -> str:
     return f"has both `{old}` and its new name `{new}`, and {kind.__name__} reads only the latter: {remedy}"
 
 
-def _renaming(name: str, pairs: list[tuple[Any, str]]) -> str:
+def renaming(name: str, pairs: list[tuple[Any, str]]) -> str:
     """Each pair is a stored field and one that may be its new name."""
     old, new = pairs[0]
     has, lacks = (", ".join(f"`{it}`" for it in dict.fromkeys(fields)) for fields in zip(*pairs))

@@ -9,8 +9,8 @@ Invariants:
   an attribute that follows the fields or is transient, as `attributes.py` describes.
 - **PV-2** A member of a union comes back as its own class, or is refused.
 - **PV-3** A state keeps the stored fields that the code does not know, and reading it changes nothing.
-- **PV-4** A field does not get its default while the stored value has one that may be its former name.
-  A value of format 1 gets a warning instead.
+- **PV-4** A value is read as it was written, or by a change that its class declares, or the difference is
+  reported. Only adding a field with a default, or else removing one, needs no declaration.
 - **PV-5** A value that was accepted stays readable, whatever the checks of its classes say later.
 """
 
@@ -23,7 +23,7 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from copy import copy as shallow_copy
-from datetime import datetime, time
+from datetime import datetime, time, timedelta
 from functools import lru_cache, partial
 from types import SimpleNamespace
 from typing import Any, Callable, NamedTuple, get_type_hints
@@ -44,6 +44,8 @@ from .names import (
     add_attributes,
     drop_details,
     identity_of,
+    mark_variants,
+    named_parts,
     table_of,
     with_names,
     with_table,
@@ -51,7 +53,7 @@ from .names import (
 from .origins import CHECKSUMS, doubts_about, note_read, pass_origin
 from .readers import reader_of
 from .reading import Mismatch, Reading, Rules
-from .waivers import waive_for, waived_for
+from .waivers import failures_of, waive_for
 
 # A value on its way in is checked like one that somebody has sent, since it may be a dict for a class.
 GOING_IN = Rules(has_names=True, is_sent=True, is_new=True)
@@ -150,7 +152,7 @@ def encode_identified(value: Any, kind: Any, what: str) -> Argument:
 def encode_untyped(value: Any, what: str) -> bytes:
     """Like `encode`, for a value whose type only its receiver states."""
     if _fields(value) is not None:
-        return encode(value, type(value), what, use=Use.SENT)
+        return encode(value, type(value), what, use=Use.UNTYPED)
     data = _encoded(value, what)
     attributes: dict[int, dict[str, str]] = {}
     sums: Counter[str] = Counter()
@@ -159,6 +161,7 @@ def encode_untyped(value: Any, what: str) -> bytes:
         sums.update(checked.checksums())
     stored = with_names(value, unpacked(data))
     add_attributes(stored, attributes)
+    mark_variants(stored, value)
     # Even an empty table tells the receiver something: that every part is a plain value.
     names = packed(table := table_of(stored))
     if "details" in table and len(data) + len(names) > VALUE_BYTES_MAX:
@@ -215,12 +218,12 @@ def decode(data: bytes, kind: Any, warn: Warn | None = None, *, is_output: bool 
     return _read_stored(stored, kind, Reading(STORED_WITH_NAMES if stored.has_names else without_names), warn)
 
 
-def decode_argument(data: bytes, kind: Any) -> Any:
+def decode_argument(data: bytes, kind: Any, warn: Warn | None = None) -> Any:
     """Reads what `encode_argument` has written, where a lack of names is no sign of format 1 (PV-4)."""
     if kind is Any:
         return unpacked(data)
     stored = _stored(data)
-    return _read_stored(stored, kind, Reading(Rules(stored.has_names, is_accepted=True)), None)
+    return _read_stored(stored, kind, Reading(Rules(stored.has_names, is_accepted=True)), warn)
 
 
 def decode_sent(
@@ -247,11 +250,11 @@ def decode_input(
     return value, Kept.of(reading.records) if stored.has_names else None
 
 
-def decode_state(data: bytes, kind: Any) -> tuple[Any, Kept | None]:
+def decode_state(data: bytes, kind: Any, warn: Warn | None = None) -> tuple[Any, Kept | None]:
     """Like `decode`, and also returns the stored fields that the code does not know, for `encode` (PV-3)."""
     stored = _stored(data)
     reading = Reading(STORED_WITH_NAMES if stored.has_names else STORED_IN_FORMAT_1)
-    return _read_stored(stored, kind, reading, None), Kept.of(reading.records)
+    return _read_stored(stored, kind, reading, warn), Kept.of(reading.records)
 
 
 def default_state(kind: Any) -> Any:
@@ -278,6 +281,12 @@ def report_losses(what: str, losses: list[Mismatch]) -> None:
         if not (paths := _reported(what, loss.problem)):
             paths.append(loss.path)
             logging.getLogger("mobula.workflows").warning("%s is not stored whole: %s", what, loss)
+
+
+def report_doubts(doubts: list[str], warn: Warn | None = None) -> None:
+    """Tells `warn`, or else the log, why a value may not have been read as it was written (PV-4)."""
+    for doubt in dict.fromkeys(doubts):
+        (warn or _log_once)(doubt)
 
 
 def annotation_of(function: Callable[..., Any], name: str) -> Any:
@@ -329,7 +338,7 @@ def copied(value: Any, copies: dict[int, Any]) -> Any:
             copy[key] = copied(it, copies)
     elif (fields := _fields(value)) is not None:
         copy = copies[id(value)] = shallow_copy(value)
-        waive_for(copy, waived_for(value))
+        waive_for(copy, failures_of(id(value)))
         pass_origin(value, copy)
         for name, it in fields.items():
             object.__setattr__(copy, name, copied(it, copies))
@@ -342,8 +351,8 @@ def _read_stored(stored: _Stored, kind: Any, reading: Reading, warn: Warn | None
     value = reader_of(kind)(stored.value, reading)
     if reading.records:
         reading.doubts += doubts_about(stored.checksums, _note_read(reading), reading.has_waived)
-    for doubt in dict.fromkeys(reading.doubts):
-        (warn or _log_once)(doubt)
+    if reading.doubts:
+        report_doubts(reading.doubts, warn)
     return value
 
 
@@ -418,14 +427,20 @@ def _checked(
         raise
     except (RecursionError, TypeError) as error:
         raise SerializationError(f"{what} cannot be stored: {error}") from None
+    if trip.reading.has_waived:
+        for part in named_parts(stored):
+            for check in part.details.get("waived", ()):
+                _log_once(f"of {part.name} is written despite `{check.strip()}`, which may hide other checks")
+    if use is Use.UNTYPED:
+        mark_variants(stored, value)
     table = table_of(stored)
     names = packed(table) if table or trip.reading.needs_names else b""
     if has_room and "details" in table and len(data) + len(names) > limit:
         report(what, [NO_ROOM])
         return _checked(*given, has_room=False)
     for it in trips:
-        if it.losses and has_room:
-            report(what, it.losses)
+        if (it.losses or it.reading.losses) and has_room:
+            report(what, it.losses + it.reading.losses)
     return _Checked(data, names, trip.reading.needs_names, stored, trips)
 
 
@@ -466,6 +481,9 @@ def _within(limit: int, data: bytes, what: str) -> bytes:
 def _plainer(value: Any) -> Any:
     if type(value) is Named:
         return value.content
+    if type(value) is timedelta:
+        # Unlike the `Duration` of a message, it may be negative.
+        return {"secs": value.days * 86_400 + value.seconds, "nanos": value.microseconds * 1_000}
     if is_model(type(value)):
         # JSON is the form that pydantic promises to read again.
         return json.loads(value.model_dump_json(by_alias=True, round_trip=True))

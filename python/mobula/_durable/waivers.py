@@ -1,17 +1,20 @@
 """Builds a record that was once accepted, although one of its checks now refuses it.
 
 A check is a validator, a constraint or a `__post_init__`, but never a type. Its answer may depend on the
-clock or on a deploy. A record that was read despite a check may also be written despite that check, and has
-to pass all the others. Its stored details name the waived checks, so that its next receiver waives them too.
+clock or on a deploy. A record that was read despite a check may also be written despite that check, if it
+fails in the same way. Its stored details name the waived checks, so that its next receiver waives them too.
+A function that raises hides its later checks, so writing such a record causes a warning.
 """
 
 from __future__ import annotations
 
 import weakref
-from collections.abc import Collection
+from collections.abc import Collection, Hashable, Iterable
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import lru_cache, partial
+from itertools import combinations
+from traceback import walk_tb
 from typing import Any, Callable
 
 from .._runtime.annotations import signature_of
@@ -30,22 +33,25 @@ PARTS = frozenset(
 VALIDATORS = ("function-before", "function-after", "function-wrap")
 MODEL_SLOTS = ("__dict__", "__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__")
 
-_waived: dict[int, tuple[weakref.ref[Any], list[str]]] = {}
+#: The name of a check, and the constraint or the place in its code that has refused a record.
+Failure = tuple[str, Hashable]
+
+_waived: dict[int, tuple[weakref.ref[Any], Collection[Failure]]] = {}
 _current: ContextVar[Waiver] = ContextVar("mobula.waiver")
 
 
 class Waiver:
     """One attempt to build a record despite the `allowed` checks, or despite any if that is None."""
 
-    def __init__(self, allowed: Collection[str] | None) -> None:
+    def __init__(self, allowed: Collection[str | Failure] | None) -> None:
         self.allowed = allowed
-        #: The checks that have refused the record.
-        self.used: set[str] = set()
+        self.used: set[Failure] = set()
 
-    def waives(self, check: str) -> bool:
-        if self.allowed is not None and check not in self.allowed:
+    def waives(self, check: str, causes: Iterable[Hashable]) -> bool:
+        failures = {(check, it) for it in causes}
+        if self.allowed is not None and check not in self.allowed and not failures.issubset(self.allowed):
             return False
-        self.used.add(check)
+        self.used |= failures
         return True
 
     def model(self, kind: Any, text: str) -> Any:
@@ -63,28 +69,45 @@ class Waiver:
         except TypeError:
             return None
         made = object.__new__(kind)
-        with suppress(Exception):
+        causes: list[Hashable] = [None]
+        try:
             made.__init__(**arguments)
+        except Exception as error:
+            causes = _causes(error)
         for name, it in arguments.items():
             object.__setattr__(made, name, it)
         present = (
             vars(made) if hasattr(made, "__dict__") else [it for it in keys_of(kind) if hasattr(made, it)]
         )
         is_whole = all(name in present or not kind.__dataclass_fields__[name].init for name in keys_of(kind))
-        return made if is_whole and self.waives(kind.__name__) else None
+        return made if is_whole and self.waives(kind.__name__, causes) else None
 
 
-def waive_for(record: Any, checks: Collection[str]) -> None:
+def waive_for(record: Any, failures: Collection[Failure]) -> None:
     """Remembers the waived checks for as long as the record lives."""
     key = id(record)
     # A class with slots may allow no weak references.
     with suppress(TypeError):
-        if checks:
-            _waived[key] = weakref.ref(record, lambda _: _waived.pop(key, None)), sorted(checks)
+        if failures:
+            _waived[key] = weakref.ref(record, lambda _: _waived.pop(key, None)), failures
 
 
 def waived_for(record: Any) -> list[str]:
-    return _waived[id(record)][1] if id(record) in _waived else []
+    return sorted({check for check, _ in failures_of(id(record))}) if id(record) in _waived else []
+
+
+def failures_of(key: int) -> Collection[Failure]:
+    """Takes the id of a record."""
+    return _waived[key][1] if key in _waived else ()
+
+
+def _causes(error: Any) -> list[Hashable]:
+    """Tells the checks within one function apart. A message would not do, since it may show the value."""
+    if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
+        return [(it["type"], it["loc"][:1]) for it in error.errors()]
+    # Inside a model, a dataclass is built without its generated `__init__`.
+    places = [(frame.f_code, line) for frame, line in walk_tb(error.__traceback__.tb_next)]
+    return [tuple(it for it in places if it[0].co_filename != "<string>" or it[0].co_name != "__init__")]
 
 
 class _Blank:
@@ -118,11 +141,14 @@ def _lenient(schema: Any, field: str) -> Any:
     elif form in ("model", "dataclass"):
         blank = {key: it for key, it in copy.items() if key not in ("post_init", "custom_init", "slots")}
         copy = _followed_by(partial(_record, schema), {**blank, "cls": _Blank})
-    elif constraints := CONSTRAINTS & copy.keys():
-        free = {key: it for key, it in copy.items() if key not in constraints}
-        waived = _followed_by(partial(_pass, f"{field} {' '.join(sorted(constraints))}"), free)
+    elif constraints := sorted(CONSTRAINTS & copy.keys()):
+        # The first choice that fits lacks exactly the constraints that fail.
+        choices = [copy]
+        for failed in (it for size in range(len(constraints)) for it in combinations(constraints, size + 1)):
+            free = {key: it for key, it in copy.items() if key not in failed}
+            choices.append(_followed_by(partial(_pass, f"{field} {' '.join(constraints)}", failed), free))
         # Empty labels add nothing to the path in a message.
-        copy = {"type": "union", "mode": "left_to_right", "choices": [(copy, ""), (waived, "")]}
+        copy = {"type": "union", "mode": "left_to_right", "choices": [(it, "") for it in choices]}
     return {**copy, "ref": schema["ref"]} if "ref" in schema else copy
 
 
@@ -137,8 +163,8 @@ def _followed_by(function: Callable[[Any], Any], schema: dict[str, Any]) -> dict
     return {"type": "function-after", "function": {"type": "no-info", "function": function}, "schema": schema}
 
 
-def _pass(check: str, value: Any) -> Any:
-    if not _current.get().waives(check):
+def _pass(check: str, constraints: tuple[str, ...], value: Any) -> Any:
+    if not _current.get().waives(check, constraints):
         raise ValueError(f"{check} is not met")
     return value
 
@@ -150,9 +176,10 @@ def _validate(function: Callable[..., Any], is_wrap: bool, field: str, value: An
         return function(value, *rest)
     except (PydanticOmit, PydanticUseDefault):
         raise
-    except Exception:
+    except Exception as error:
         value = rest[0](value) if is_wrap else value
-        if not _current.get().waives(f"{field} {getattr(function, '__qualname__', 'validator')}"):
+        check = f"{field} {getattr(function, '__qualname__', 'validator')}"
+        if not _current.get().waives(check, _causes(error)):
             raise
         return value
 
@@ -167,7 +194,7 @@ def _record(schema: dict[str, Any], blank: _Blank) -> Any:
     try:
         if schema.get("post_init"):
             made.model_post_init(None) if is_model else made.__post_init__()
-    except Exception:
-        if not _current.get().waives(kind.__name__):
+    except Exception as error:
+        if not _current.get().waives(kind.__name__, _causes(error)):
             raise
     return made

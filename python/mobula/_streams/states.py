@@ -30,7 +30,7 @@ from .._durable.kept import Kept
 from .._durable.names import VALUE, bare, table_of, with_names, with_table
 from .._durable.readers import reader_of
 from .._durable.reading import Mismatch, Reader, Reading, Rules
-from .._durable.values import report_losses
+from .._durable.values import report_doubts, report_losses
 from .._runtime.annotations import annotations_of
 from .._serving.answers import to_json
 from .closing import Closing, Session, Tumbling
@@ -88,7 +88,9 @@ class StateCodec:
     def load_state(self, stored: Any) -> tuple[Any, Kept | None]:
         """Also returns the stored fields that the code does not know."""
         self.reading = Reading(Rules(is_accepted=True))
-        return self._codec.load(stored), Kept.of(self.reading.records)
+        state = self._codec.load(stored)
+        report_doubts(self.reading.doubts)
+        return state, Kept.of(self.reading.records)
 
 
 def codec_of(kind: type) -> StateCodec:

@@ -35,6 +35,7 @@ class GraphValues(Forms):
         warnings: set[str] | None = None,
         on_unreadable: Callable[[str], NoReturn] = _raise_unreadable,
     ) -> None:
+        super().__init__(self._note_doubt)
         self._serde, self._on_unreadable = serde, on_unreadable
         self._warnings = set() if warnings is None else warnings
 
@@ -66,6 +67,11 @@ class GraphValues(Forms):
         if type(form) is list and form[0] == "foreign":
             return self._serde.loads_typed((form[1], bytes(form[2])))
         return super().value_of(form)
+
+    def _note_doubt(self, doubt: str) -> None:
+        """The log gets it too, since only a later superstep records the warnings."""
+        self._warnings.add(f"a value in the state of the graph {doubt}")
+        values.report_doubts([doubt])
 
     def _by_framework(self, value: Any) -> list[Any]:
         return ["foreign", *self._serde.dumps_typed(value)]

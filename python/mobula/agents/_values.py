@@ -27,11 +27,13 @@ from itertools import chain
 from typing import Any, Callable, NoReturn
 
 from .._durable import values
-from .._durable.classes import SCALARS, class_at, fields_of, is_model, is_record, past_of, path_of
+from .._durable.classes import SCALARS, class_at, fields_of, is_model, is_record, keys_of, past_of, path_of
 from .._durable.comparison import has_lost_nothing
 from .._durable.errors import described
 from .._durable.flow import Flow
 from .._durable.limits import RESULT_BYTES_MAX
+from .._durable.models import unmatched_fields
+from .._durable.reading import renaming
 from .._runtime.errors import SerializationError
 from ._calls import as_result
 
@@ -47,6 +49,10 @@ Function = Callable[..., Any]
 
 class Forms:
     """Makes and reads forms. An adapter may add what its framework can store."""
+
+    def __init__(self, warn: values.Warn | None = None) -> None:
+        #: This, or else the log, is told about a value that may not be read as it was written.
+        self._warn = warn
 
     def form_of(self, value: Any) -> Any:
         """Raises `SerializationError` if a part of the value would not come back as it is."""
@@ -77,7 +83,7 @@ class Forms:
         if tag in MAPPINGS:
             return MAPPINGS[tag](zip(map(self.value_of, parts[::2]), map(self.value_of, parts[1::2])))
         if tag == "value":
-            return values.decode(bytes(parts[1]), self._class_at(parts[0]))
+            return values.decode(bytes(parts[1]), self._class_at(parts[0]), self._warn)
         if tag == "fields":
             fields = {name: self.value_of(it) for name, it in parts[1].items()}
             return self._record(self._class_at(parts[0]), fields, parts[2])
@@ -114,10 +120,17 @@ class Forms:
         if not is_record(kind):
             raise TypeError(f"{kind.__name__} is no dataclass or model")
         fields = past_of(kind).updated(fields)
+        if fields.keys() != keys_of(kind).keys():
+            unknown, missing = unmatched_fields(kind, fields)
+            if pairs := [(old, new) for old in unknown for new in missing]:
+                if not is_model(kind):
+                    raise SerializationError(f"it {renaming(kind.__name__, pairs)}")
+                values.report_doubts([renaming(kind.__name__, pairs)], self._warn)
         if is_model(kind):
-            return kind.model_construct(set(given or ()), **fields)
+            renamed = getattr(kind, "__renamed_fields__", {})
+            return kind.model_construct({renamed.get(it, it) for it in given or ()}, **fields)
         later = {it.name for it in dataclasses.fields(kind) if not it.init}
-        record = kind(**{name: it for name, it in fields.items() if name not in later})
+        record = kind(**{name: it for name, it in fields.items() if name in keys_of(kind).keys() - later})
         for name in later & fields.keys():
             object.__setattr__(record, name, fields[name])
         return record
@@ -163,7 +176,7 @@ def whole_of(flow: Flow, step: str, stored: dict[str, Any], read: Any, function:
             why = f"the module {module} of its class is not imported"
         else:
             try:
-                return _result_of(form, function)
+                return _result_of(form, function, lambda text: flow._warn(f"the result of {step!r} {text}"))
             except Exception as error:
                 stop_at_unreadable(flow, f"the result of {step!r}", described(error))
     if why is not None:
@@ -191,10 +204,10 @@ def _declared(value: Any, function: Function | None) -> list[Any] | None:
     return None
 
 
-def _result_of(form: Any, function: Function | None) -> Any:
+def _result_of(form: Any, function: Function | None, warn: values.Warn) -> Any:
     if type(form) is list and form[0] == "declared":
-        return values.decode(bytes(form[1]), _returns(function))
-    return Forms().value_of(form)
+        return values.decode(bytes(form[1]), _returns(function), warn)
+    return Forms(warn).value_of(form)
 
 
 def _returns(function: Function | None) -> Any:
