@@ -9,6 +9,7 @@ import asyncio
 import inspect
 import subprocess
 from collections.abc import Mapping
+from functools import partial
 from typing import IO, Any, Callable, Generic
 
 from .._process.values import Unsendable
@@ -16,7 +17,8 @@ from .._runtime.driver import find_binary
 from .._runtime.features import Serialized
 from .._runtime.hints import T
 from .._runtime.node import why_missing
-from . import apps, values
+from . import apps, maps, values
+from .crash_maps import CrashMaps
 from .entities import Entity, EntityMethod
 from .errors import WorkflowCancelled, WorkflowError, WorkflowFailed
 from .flow import UNSTATED
@@ -135,11 +137,12 @@ class CrashTest(Generic[T]):
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as engine:
             assert engine.stdin is not None and engine.stdout is not None
             try:
-                apps.is_crash_test = True
+                apps.is_crash_test, maps.in_test = True, host.maps
+                host.pass_point = partial(_pass_point, engine.stdout, engine.stdin)
                 _send(engine.stdin, test)
                 points = self._serve(host, engine.stdout, engine.stdin, check)
             finally:
-                apps.is_crash_test = False
+                apps.is_crash_test, maps.in_test = False, None
                 engine.kill()
                 host.close()
         for name in self._mocks.keys() - host.mocked:
@@ -161,6 +164,7 @@ class CrashTest(Generic[T]):
                 raise AssertionError(fields["why"])
             if name == "Execution":
                 _check(check, CrashRun(self._workflow.returns, fields))
+                host.maps.maps.clear()
                 _send(answers, None)
             else:
                 _send(answers, host.answer(name, fields))
@@ -170,11 +174,19 @@ class _TestHost(Host):
     def __init__(self, mocks: dict[str, Callable[..., Any]]) -> None:
         super().__init__()
         self.mocks, self.mocked, self.loop = mocks, set[str](), asyncio.new_event_loop()
+        self.pass_point: Callable[[], bool] = lambda: True
+        self.maps = CrashMaps(self._survives)
+        self.maps.lock.acquire()
 
     def answer(self, message: str, fields: dict[str, Any]) -> Any:
         fields.pop("reply", None)
         answer = getattr(self, message.lower())(**fields)
-        answer = self.loop.run_until_complete(answer) if inspect.isawaitable(answer) else answer
+        if inspect.isawaitable(answer):
+            self.maps.lock.release()
+            try:
+                answer = self.loop.run_until_complete(answer)
+            finally:
+                self.maps.lock.acquire()
         return None if isinstance(answer, Unsendable) else answer
 
     async def attempt(self, **fields: Any) -> Any:
@@ -190,8 +202,19 @@ class _TestHost(Host):
     def close(self) -> None:
         for execution in list(self.executions):
             self.unload(execution)
+        self._end_attempts()
+        self.maps.lock.release()
         self.loop.run_until_complete(self.loop.shutdown_asyncgens())
         self.loop.close()
+
+    def _survives(self) -> bool:
+        if not (survives := self.pass_point()):
+            self._end_attempts()
+        return survives
+
+    def _end_attempts(self) -> None:
+        for attempt in list(self.attempts.values()):
+            attempt.run._room = None
 
     def _body(self, step: Step) -> Body:
         body = super()._body(step)
@@ -209,6 +232,13 @@ def _check(check: Callable[[CrashRun[T]], object], run: CrashRun[T]) -> None:
         raise AssertionError(f"{place}, with the steps {run.steps}: {error}") from error
     if not has_passed:
         raise AssertionError(f"{place}, with the steps {run.steps}: the check has returned False")
+
+
+def _pass_point(messages: IO[bytes], answers: IO[bytes]) -> bool:
+    """Returns whether the simulated process is still alive after a crash point within a step."""
+    answers.write(bytes(LENGTH_BYTES))
+    answers.flush()
+    return bool(_receive(messages))
 
 
 def _send(pipe: IO[bytes], message: Any) -> None:

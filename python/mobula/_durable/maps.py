@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from base64 import b64decode
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple, cast
 
-from .._runtime.features import Serialized
 from . import values
+from .crash_maps import CrashMaps
 from .entities import ERRORS
 from .limits import checked_name
 from .requests import Request, text_of
@@ -19,6 +19,8 @@ from .requests import Request, text_of
 KIND = "mobula.map"
 #: A key that begins with a prefix sorts before the prefix and this.
 LAST = "\U0010ffff"
+#: Takes the place of the node while a crash test runs.
+in_test: CrashMaps | None = None
 
 
 class Found(NamedTuple):
@@ -32,14 +34,12 @@ def change(map: str, *, put: Mapping[str, bytes] = {}, add: Mapping[str, bytes] 
 
     The whole change may have 512 KiB.
     """
-    parts = {"remove": [], "put": dict(put), "add": dict(add)}
-    return _request(map, {"change": text_of(values.packed(parts))})
+    return _request(map, "change", {"remove": [], "put": dict(put), "add": dict(add)})
 
 
 def scan(map: str, start: str, end: str, *, reverse: bool = False, limit: int = 2**31) -> Request:
     """Asks for the entries from `start` to before `end`. Pass the answer to `found`."""
-    wanted = {"start": start, "end": end, "reverse": reverse, "limit": limit}
-    return _request(map, {"scan": text_of(values.packed(wanted))})
+    return _request(map, "scan", {"start": start, "end": end, "reverse": reverse, "limit": limit})
 
 
 def found(answer: str) -> Found:
@@ -49,8 +49,11 @@ def found(answer: str) -> Found:
 
 def clear(map: str) -> Request:
     """Erases the map with its history."""
-    return _request(map, "clear")
+    return _request(map, "clear", {})
 
 
-def _request(map: str, action: Serialized) -> Request:
-    return Request(KIND, checked_name(map, "the name of a map"), action, ERRORS)
+def _request(map: str, action: str, fields: dict[str, Any]) -> Request:
+    if in_test is not None:
+        return cast(Request, in_test.request(map, action, fields))
+    sent = {action: text_of(values.packed(fields))} if fields else action
+    return Request(KIND, checked_name(map, "the name of a map"), sent, ERRORS)

@@ -9,7 +9,7 @@ import secrets
 from hashlib import sha256
 from typing import Any, Callable, NamedTuple
 
-from .._durable import values
+from .._durable import maps, values
 from .._durable.attempts import current_step
 from .._durable.errors import Fatal, described
 from .._durable.flow import Flow
@@ -102,6 +102,8 @@ class Records:
 
     def change(self, key: str, state: str, outcome: Any) -> store.Plan[None]:
         self.known[key] = self.known[key]._replace(state=state, outcome=outcome)
+        if maps.in_test and state == DONE:
+            maps.in_test.results[key] = outcome
         return store.write(self.map, {key: values.packed(list(self.known[key]))}, {})
 
     def stored(self, result: Any) -> list[Any]:
@@ -126,6 +128,10 @@ class Records:
             except Exception as error:
                 raise InDoubt(described(error)) from error
 
+        if maps.in_test and doubt.reason != NO_OUTCOME:
+            flow._get_stuck(
+                f"a call of {doubt.name!r} is in doubt: {doubt.reason}", "an operator would have to settle it"
+            )
         asking = flow.options(name=doubt.name, once=True)._settled_by(convert)
         # Records of release 0.4.0 lack the key.
         asking = asking._asking_about(doubt.sent_key or "of the step `graph` that made the call")
@@ -136,6 +142,8 @@ class Records:
         await self.load()
         if (record := self.known.get(doubt.key)) is None:
             raise Fatal("the thread of the graph was deleted, or belongs to another run")
+        # A crash test settles a call with what has really happened.
+        outcome = maps.in_test.results.get(doubt.key, []) if maps.in_test else outcome
         state = DONE if outcome else VOID
         if doubt.reason == OTHER_ARGUMENTS and outcome:
             self.known[doubt.key] = record._replace(digest="")

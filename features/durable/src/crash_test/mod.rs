@@ -3,7 +3,7 @@
 pub(crate) mod plan;
 pub(crate) mod script;
 mod simulation;
-mod store;
+pub(crate) mod store;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -100,7 +100,7 @@ impl<W: Workflow> CrashTest<W> {
     /// The commits of all of them are crash points, and an execution ends when their messages and
     /// effects have been handled. `setup` is called for each process, so again after a crash.
     pub fn with(mut self, setup: impl Fn(Durable) -> Durable + Send + Sync + 'static) -> Self {
-        self.plan.setups.push(Box::new(setup));
+        self.plan.setups.push(Box::new(move |durable, _| setup(durable)));
         self
     }
 

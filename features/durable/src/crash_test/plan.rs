@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
 use mobula_actors::{Fault, Wire};
 use serde_bytes::ByteBuf;
 
 use super::script::{Action, Answer};
 use super::simulation::Simulation;
+use super::store::Crashing;
 use crate::codec::{Name, decode, encode_unbounded};
 use crate::context::Context;
 use crate::entity::Entity;
@@ -66,8 +68,11 @@ pub(crate) struct Plan {
     input: ByteBuf,
     pub(crate) budget: Amounts,
     pub(crate) script: Vec<(Millis, Action)>,
-    pub(crate) setups: AssertUnwindSafe<Vec<Box<dyn Fn(Durable) -> Durable + Send + Sync>>>,
+    pub(crate) setups: AssertUnwindSafe<Vec<Setup>>,
 }
+
+/// Adds hosts to a simulated process, whose store it gets too.
+type Setup = Box<dyn Fn(Durable, &Arc<Crashing>) -> Durable + Send + Sync>;
 
 impl Plan {
     pub(crate) fn new(kind: &str, input: ByteBuf) -> Self {
@@ -115,13 +120,14 @@ impl Plan {
         let mut simulation = Simulation::new(self.root.clone(), script).await?;
         let mut crash = None;
         let result = loop {
+            let store = Crashing::new(simulation.journal.store.clone(), crash_at);
             let empty = Durable::new(simulation.journal.clone()).queues();
             let Durable { hosts, states, .. } =
-                self.setups.iter().fold(empty, |durable, setup| setup(durable));
+                self.setups.iter().fold(empty, |durable, setup| setup(durable, &store));
             let hosts: BTreeMap<_, _> =
                 hosts.into_iter().map(|it| (it.kind().to_owned(), it)).collect();
             let hosts = Vec::from_iter(hosts.into_values());
-            match simulation.run(&hosts, Context::new(None, states), crash_at).await? {
+            match simulation.run(&hosts, Context::new(None, states), store).await? {
                 Some(result) => break result.map_err(WorkflowError::from_end),
                 None => crash = crash_at.take(),
             }

@@ -62,9 +62,8 @@ impl Simulation {
         &mut self,
         hosts: &[Arc<dyn Host>],
         context: Context,
-        crash_at: Option<usize>,
+        store: Arc<Crashing>,
     ) -> Result<Option<StepResult>, Fault> {
-        let store = Crashing::new(self.journal.store.clone(), crash_at);
         let runtime = self.runtime(store.clone(), context, hosts);
         hosts.iter().try_for_each(|host| host.start(&runtime, None))?;
         for _ in 0..TICKS_MAX {

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use crate::error::{JournalError, Result};
 use crate::store::{Batch, Row, Statement, Store, Written};
 
-pub(super) struct Crashing {
+pub(crate) struct Crashing {
     store: Arc<dyn Store>,
     crash_at: Option<usize>,
     passed: AtomicUsize,
@@ -29,7 +29,8 @@ impl Crashing {
         self.crashed.load(Ordering::SeqCst)
     }
 
-    fn pass_point(&self) -> Result<()> {
+    /// Fails if the process crashes at this point, or has crashed before.
+    pub(crate) fn pass_point(&self) -> Result<()> {
         if Some(self.passed.fetch_add(1, Ordering::SeqCst)) == self.crash_at {
             self.crashed.store(true, Ordering::SeqCst);
         }

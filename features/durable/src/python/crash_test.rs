@@ -2,6 +2,7 @@
 //!
 //! That process describes the test, and then answers each frame on standard output with one on standard
 //! input. A frame is MessagePack behind its length. `python/mobula/_durable/crash_test.py` is the other side.
+//! Before an answer, it sends an empty frame for each crash point of its own, and learns whether it lives on.
 
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,6 +17,7 @@ use serde_bytes::ByteBuf;
 use crate::codec::{Name, decode, decode_sent, encode_unbounded};
 use crate::crash_test::plan::{CrashRun, Plan};
 use crate::crash_test::script::{Action, Process};
+use crate::crash_test::store::Crashing;
 use crate::entity::input::{EntityError, Request};
 use crate::host::Host;
 use crate::service::Durable;
@@ -73,6 +75,7 @@ struct Parent {
     hosts: OnceLock<Vec<Weak<dyn Host>>>,
     /// Counts on through all executions, so that each has another order.
     draws: Arc<AtomicU64>,
+    store: Arc<Crashing>,
 }
 
 /// Runs the test that standard input describes.
@@ -87,7 +90,7 @@ pub fn crash_test() -> Result<(), Fault> {
         plan.script.push((at, scripted.action(&plan)?));
     }
     let draws = Arc::new(AtomicU64::new(seed.rotate_left(32)));
-    plan.setups.push(Box::new(move |durable| host(durable, &declared, draws.clone())));
+    plan.setups.push(Box::new(move |durable, store| host(durable, &declared, &draws, store)));
     let ended = plan.run(|run| tell(&Report::of(run)));
     tell(&ended.map_or_else(|why| Report::Failed { why }, |points| Report::Passed { points }))
 }
@@ -126,9 +129,16 @@ impl Report {
 }
 
 impl Tester for Parent {
-    fn exchange(&self, message: Vec<u8>) -> ByteBuf {
-        // The test's process closes the pipes when a check has failed, and nothing is left to do then.
-        exchange(&message).unwrap_or_else(|_| std::process::exit(0)).into()
+    fn exchange(&self, mut message: Vec<u8>) -> ByteBuf {
+        loop {
+            // The test's process closes the pipes when a check has failed, and nothing is left to do then.
+            let answer = exchange(&message).unwrap_or_else(|_| std::process::exit(0));
+            if !answer.is_empty() {
+                return answer.into();
+            }
+            // These bytes are the numbers 0 and 1 in MessagePack.
+            message = vec![self.store.pass_point().is_ok().into()];
+        }
     }
 
     fn delay(&self) -> Duration {
@@ -155,8 +165,14 @@ impl Tester for Parent {
     }
 }
 
-fn host(durable: Durable, declared: &[Declared], draws: Arc<AtomicU64>) -> Durable {
-    let parent = Arc::new(Parent { hosts: OnceLock::new(), draws });
+fn host(
+    durable: Durable,
+    declared: &[Declared],
+    draws: &Arc<AtomicU64>,
+    store: &Arc<Crashing>,
+) -> Durable {
+    let parent =
+        Arc::new(Parent { hosts: OnceLock::new(), draws: draws.clone(), store: store.clone() });
     let durable = add_hosts(durable, declared, Source::Tester(parent.clone()));
     parent.hosts.get_or_init(|| durable.hosts.iter().map(Arc::downgrade).collect());
     durable
