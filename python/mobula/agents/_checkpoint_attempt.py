@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any, Callable
 
+from langgraph._internal._constants import CONFIG_KEY_RESUME_MAP, CONFIG_KEY_RESUMING, CONFIG_KEY_TASK_ID
 from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple
 
 from .._durable.values import packed, unpacked
@@ -20,6 +21,8 @@ from ._graph_values import GraphValues
 
 # LangGraph's channels for the exception of a task, and for the mark that it goes to an error handler.
 ERROR, HANDLED = "__error__", "__error_source_node__"
+# This is a stored format: the key in a checkpoint's metadata for the task or workflow that runs its graph.
+CALLER = "__called_by__"
 
 
 class AttemptCheckpointer(Checkpointer):
@@ -29,8 +32,11 @@ class AttemptCheckpointer(Checkpointer):
     has streamed, but its finished tasks do not run again.
     """
 
-    def __init__(self, meter: Meter, serde: Any, values: GraphValues, retired: Collection[str]) -> None:
+    def __init__(
+        self, meter: Meter, serde: Any, values: GraphValues, retired: Collection[str], workflow: str
+    ) -> None:
         super().__init__(serde=serde)
+        self.workflow = workflow
         self.meter, self.gate, self.values, self.retired = meter, meter.gate, values, retired
         #: The step's own key. The nodes may get that of an earlier step instead.
         self.step_key = self.gate.step.key
@@ -41,6 +47,8 @@ class AttemptCheckpointer(Checkpointer):
         self.gone: list[Part] = []
         #: Is told the id of each task whose outcome is about to be stored.
         self.on_outcome: Callable[[str], None] = lambda task: None
+        #: Is shown each loop of LangGraph before it begins.
+        self.on_loop: Callable[[Any], object] = lambda loop: None
 
     async def repeat_texts(self, thread: str) -> None:
         """Streams the text of the tasks that earlier attempts have finished."""
@@ -73,10 +81,17 @@ class AttemptCheckpointer(Checkpointer):
 
         Only the loop that asks for it knows the graph, which may be one that a tool has just built.
         """
-        if saved is None or not hasattr(caller, "specs"):
+        if not hasattr(caller, "specs"):
             return saved
+        self.on_loop(caller)
+        if saved is None:
+            return None
+        is_resumed = not caller.is_nested or _is_of_call(saved, caller.config["configurable"])
+        if not is_resumed:
+            # The outer graph is resumed in every step, and LangGraph takes that to hold for its subgraphs.
+            caller.config["configurable"].pop(CONFIG_KEY_RESUMING, None)
         graph = SimpleNamespace(nodes=caller.nodes, channels=caller.specs)
-        if caller.is_nested and not self.compare(saved, graph, is_resumed=True):
+        if caller.is_nested and not self.compare(saved, graph, is_resumed):
             self.gate.halt()
         for table in saved.checkpoint["channel_versions"], saved.checkpoint["channel_values"]:
             for name in table.keys() - graph.channels.keys():
@@ -90,6 +105,7 @@ class AttemptCheckpointer(Checkpointer):
             return config
         namespace = namespace_of(config)
         self._note(namespace, parts.in_checkpoint(checkpoint, parts.path_of(namespace)))
+        metadata = {**metadata, CALLER: config["configurable"].get(CONFIG_KEY_TASK_ID, self.workflow)}
         return (yield from super()._put(config, checkpoint, metadata, versions))
 
     def _put_writes(
@@ -122,3 +138,17 @@ class AttemptCheckpointer(Checkpointer):
     def _note(self, namespace: str, used: set[Part]) -> None:
         self.latest[namespace] = used
         self.used.update(used)
+
+
+def _is_of_call(saved: CheckpointTuple, call: Config) -> bool:
+    """Whether a subgraph has begun this call. With `checkpointer=True`, it also finds its earlier calls."""
+    task, answers = call[CONFIG_KEY_TASK_ID], call.get(CONFIG_KEY_RESUME_MAP, {})
+    asked = (
+        it.id for _, channel, value in saved.pending_writes if channel == "__interrupt__" for it in value
+    )
+    if task in namespace_of(saved.config) or any(it in answers for it in asked):
+        return True
+    # Checkpoints of release 0.5.0 do not name the task.
+    return bool(
+        saved.metadata.get(CALLER, task) == task and saved.metadata["parents"] == call["checkpoint_map"]
+    )

@@ -21,13 +21,15 @@ from .._durable.errors import Fatal, StepFailed, described
 from .._durable.flow import Flow
 from .._durable.providers import Failure
 from . import _graph_parts as parts
-from ._checkpoint_attempt import AttemptCheckpointer
+from ._checkpoint_attempt import CALLER, AttemptCheckpointer
+from ._graph_changes import Changes, changed_in
 from ._graph_counters import tracked
 from ._graph_gate import Gate, Halted
 from ._graph_meter import Limits, Meter, is_metered
 from ._graph_once import Guard, Unprotected, current_guard
 from ._graph_parts import Part
 from ._graph_records import Doubt, Records
+from ._graph_turns import Turn
 from ._graph_values import GraphValues, Typed
 from ._snapshots import Snapshot
 from ._values import stop_at_unreadable
@@ -71,6 +73,7 @@ class GraphRun:
     thread: str
     #: The number of the latest checkpoint before this run.
     start: int
+    turn: Turn | None
     config: dict[str, Any]
     context: Any
     limits: Limits
@@ -136,7 +139,7 @@ class GraphRun:
         gate = Gate(current_step())
         values = GraphValues(self.serde, self.warnings, partial(self._halt_at_unreadable, gate))
         meter, records = Meter(gate, self.limits), self._records(checkpoint, values)
-        guard = Guard(AttemptCheckpointer(meter, self.serde, values, self.retired), records)
+        guard = Guard(AttemptCheckpointer(meter, self.serde, values, self.retired, self.flow.id), records)
         is_metered.set(True)
         current_guard.set(guard)
         try:
@@ -167,19 +170,25 @@ class GraphRun:
     async def _advance(self, guard: Guard, checkpoint: int, state: Any, answers: dict[str, Any]) -> Stop:
         graph, saver = copy(self.graph), guard.saver
         graph.checkpointer = saver
+        saver.on_loop = lambda loop: Changes(loop, self.invocation, saver.values, self.warnings)
         graph.channels = {name: tracked(it, self.invocation) for name, it in graph.channels.items()}
         place = merge_configs(self.config, {"configurable": {"thread_id": self.thread}})
         saved, goal = (
             await saver.aget_tuple({"configurable": {"thread_id": self.thread}}),
             self._goal(checkpoint),
         )
-        if not checkpoint <= (number := number_of(saved and saved.metadata)) <= goal:
+        number = number_of(saved and saved.metadata)
+        # A run that has failed and is retried has given up its turn meanwhile.
+        is_own = number == self.start or not saved or saved.metadata.get(CALLER, self.flow.id) == self.flow.id
+        if not (checkpoint <= number <= goal and is_own and (self.turn is None or await self.turn.ask())):
             raise Fatal(f"the thread {self.thread!r} was deleted, or belongs to another run")
         is_whole = saved is None or saver.compare(saved, graph, is_resumed=number > self.start)
         # An earlier attempt may have finished the superstep, and the next one needs a step of its own.
         if is_whole and number < goal:
             self._check_limit(goal)
-            graph.channels = {name: _counting(it, number - self.start) for name, it in graph.channels.items()}
+            graph.channels = {
+                name: _counting(it, number - self.invocation) for name, it in graph.channels.items()
+            }
             input = state if number == self.start else await _resumption(graph, place, answers)
             config = merge_configs(place, {"callbacks": [guard, saver.meter]})
             await _run_to_end(guard, self._stream(graph, input, config))
@@ -199,16 +208,17 @@ class GraphRun:
         encode, used = saver.values.encode, saver.used & self.offered
         if found.interrupts:
             used |= parts.entrances((it for latest in saver.latest.values() for it in latest), self.offered)
-        output = (
-            [] if found.tasks else [encode(_output_of(self.graph, found.values), "the output of the graph")]
-        )
+        output = []
+        if not found.tasks:
+            changed = changed_in(found.metadata, self.invocation, saver.values)
+            output = [encode(_output_of(self.graph, found.values, changed), "the output of the graph")]
         interrupts = {it.id: encode(it.value, "the value of an interrupt") for it in found.interrupts}
         return Stop(number_of(found.metadata), interrupts, output, tuple(sorted(used - self.used)))
 
     def _check_limit(self, goal: int) -> None:
-        """LangGraph starts counting again whenever it resumes."""
+        """LangGraph starts counting again when it resumes, which alone it does only after an interrupt."""
         limit = {**(self.graph.config or {}), **self.config}.get("recursion_limit", SUPERSTEPS_DEFAULT)
-        if goal - self.start - PRELUDE > limit:
+        if goal - self.invocation - PRELUDE > limit:
             raise GraphRecursionError(f"the graph has reached its `recursion_limit` of {limit} supersteps")
 
     def _goal(self, checkpoint: int) -> int:
@@ -285,9 +295,10 @@ def _handle_failure(error: Exception, meter: Meter) -> None:
         raise Fatal(described(error)) from error
 
 
-def _output_of(graph: CompiledStateGraph, values: Any) -> Any:
+def _output_of(graph: CompiledStateGraph, values: Any, changed: dict[str, Any]) -> Any:
     if isinstance(graph.stream_channels, str):
-        return values
+        return changed.get(graph.stream_channels, values)
+    values = {**values, **changed}
     if isinstance(graph.output_channels, str):
         return values.get(graph.output_channels)
     return {name: values[name] for name in graph.output_channels if name in values}

@@ -28,7 +28,7 @@ from .._durable.limits import checked_name
 from .._durable.providers import MAX_TOKENS, default_timeout
 from .._durable.queues import Queue
 from .._durable.steps import Duration, milliseconds
-from ._checkpointer import Checkpointer
+from ._checkpointer import Checkpointer, map_of
 from ._graph_counters import check_untracked
 from ._graph_execution import EMPTY, GraphRun, number_of
 from ._graph_meter import Limits
@@ -38,9 +38,13 @@ from ._graph_turns import Turn
 __all__ = ["Checkpointer", "once", "run"]
 
 Marked = TypeVar("Marked")
+#: The name of a thread, the number of its latest checkpoint, and the turn of a run on it.
+Opened = tuple[str, int, Optional[Turn]]
 
 # The patch for the steps with which the runs on a named thread take turns.
 TAKES_TURNS = "mobula.langgraph-turns"
+# The patch of a step that a retry may forget. The node erases the `map` once no retry can need it.
+LEFT_GRAPH = "mobula.left graph {step}:{map}"
 
 
 async def run(
@@ -72,8 +76,8 @@ async def run(
     workflow's stream, unless `stream` is false.
 
     An `interrupt` gets the value of the next signal "resume", or else the result of `on_interrupt(value)`,
-    which is code of the workflow. The checkpoints are deleted when the graph ends, fails or is cancelled,
-    unless they belong to a `thread` that later runs continue. The runs on one thread take turns.
+    which is code of the workflow. The checkpoints are deleted when the graph ends, or after a failure when
+    the workflow cannot be retried any more. Those of a `thread` stay, and its runs take turns.
 
     The workflow is stuck if it has used a node or a channel that the graph no longer has, unless `retired`
     has its name. Raises `StepFailed` and `OverBudget`.
@@ -92,8 +96,8 @@ async def run(
     # Even one token keeps the graph from going on once the budget is used up.
     steps = flow.options(name="graph", reserve={"tokens": (tokens or 1) * calls}, queue=queue)
     steps = steps.options(retries=retries, timeout=timeout, pauses=pauses)
-    async with _own_thread(flow) if thread is None else _named_thread(flow, thread) as (name, start):
-        this = GraphRun(flow, graph, name, start, merge_configs(config), context, limits, retired)
+    async with _own_thread(flow) if thread is None else _named_thread(flow, thread) as opened:
+        this = GraphRun(flow, graph, *opened, merge_configs(config), context, limits, retired)
         return await this.drive(steps, state, on_interrupt or (lambda _: flow.signal("resume")))
 
 
@@ -130,18 +134,18 @@ def _once(function: Any, name: str) -> Callable[..., Any]:
 
 
 @asynccontextmanager
-async def _own_thread(flow: Flow) -> AsyncIterator[tuple[str, int]]:
+async def _own_thread(flow: Flow) -> AsyncIterator[Opened]:
     key, start = await flow.options(name="open graph").step(_open, None)
     # With the id in its name, a fork of the workflow cannot advance the original's graph.
     name = f"{flow.id}/{key}"
-    async with _closing(flow, lambda: Checkpointer().adelete_thread(name), (StepFailed, Fatal)):
-        yield name, start
+    async with _closing(flow, lambda: Checkpointer().adelete_thread(name), (StepFailed, Fatal), map_of(name)):
+        yield name, start, None
 
 
 @asynccontextmanager
-async def _named_thread(flow: Flow, thread: str) -> AsyncIterator[tuple[str, int]]:
+async def _named_thread(flow: Flow, thread: str) -> AsyncIterator[Opened]:
     if not flow.patched(TAKES_TURNS):
-        yield thread, (await flow.options(name="open graph").step(_open, thread))[1]
+        yield thread, (await flow.options(name="open graph").step(_open, thread))[1], None
         return
     with Turn(flow, thread) as turn:
 
@@ -151,24 +155,33 @@ async def _named_thread(flow: Flow, thread: str) -> AsyncIterator[tuple[str, int
         async with _closing(flow, turn.leave, flow._execution.fails_on):
             for times in count():
                 if (start := await flow.options(name="open graph").step(take)) is not None:
-                    yield thread, start
+                    yield thread, start, turn
                     return
                 await turn.wait(times)
 
 
 @asynccontextmanager
 async def _closing(
-    flow: Flow, close: Callable[[], Awaitable[None]], failures: tuple[type[Exception], ...]
+    flow: Flow, close: Callable[[], Awaitable[None]], failures: tuple[type[Exception], ...], own_map: str = ""
 ) -> AsyncIterator[None]:
     """Any other exception leaves the workflow stuck, and its corrected code needs the thread as it is."""
     last = flow.options(name="close graph", despite_cancel=True, returns=None)
     ends: tuple[type[BaseException], ...] = (*failures, asyncio.CancelledError)
+
+    def mark(kept_map: str) -> bool:
+        return flow._execution.patched(LEFT_GRAPH.format(step=flow._execution.reached + 1, map=kept_map))
+
     try:
         yield
     except ends:
-        await last.step(close)
+        await last.step(_keep if mark(own_map) and own_map else close)
         raise
+    mark("")
     await last.step(close)
+
+
+async def _keep() -> None:
+    """Leaves the checkpoints for a retry."""
 
 
 async def _open(thread: str | None) -> tuple[str, int]:
@@ -182,7 +195,10 @@ def _compiled(graph: StateGraph | CompiledStateGraph) -> CompiledStateGraph:
     if isinstance(graph, StateGraph):
         compiled = graph.compile(checkpointer=Checkpointer())
     elif not isinstance(graph, CompiledStateGraph):
-        raise TypeError(f"`run` takes a `StateGraph`, compiled or not, unlike {graph!r}")
+        raise TypeError(
+            f"`run` takes a `StateGraph`, compiled or not, unlike {graph!r}: "
+            "run an `@entrypoint` with `Checkpointer` alone"
+        )
     elif graph.checkpointer is not None or graph.interrupt_before_nodes or graph.interrupt_after_nodes:
         raise ValueError("compile the graph without `checkpointer`, `interrupt_before` and `interrupt_after`")
     else:
