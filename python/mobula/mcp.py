@@ -19,6 +19,7 @@ except ImportError as error:
 from ._actors.actors import ActorClass
 from ._actors.handles import ActorHandle
 from ._durable.entities import Entity
+from ._durable.errors import leaving_in_doubt
 from ._durable.flow import current_flow
 from ._durable.steps import Duration, checked_amounts, milliseconds
 from ._durable.workflows import Workflow
@@ -119,7 +120,7 @@ async def call(
     that has certainly not arrived is tried again `retries` times (10), and then raises `StepFailed`, as does
     one that the server turns away. After any other failure, a `once` step is in doubt. `timeout` limits each
     attempt. Anywhere else, the call is sent once, and raises `mobula.Fatal` if it is refused before the tool
-    could run, or else the error of the SDK.
+    could run, or else the error of the SDK. Both leave a `once` step around the call in doubt.
 
         result = await mobula.mcp.call(url, "Account_deposit", {"key": "anna", "cents": 5})
         print(result.structured_content)
@@ -134,7 +135,8 @@ async def call(
         return CallToolResult.model_validate(await request.as_steps(flow, retries))
     if retries is not None:
         raise TypeError("`retries` acts only in the code of a workflow")
-    return CallToolResult.model_validate(await request.send())
+    with leaving_in_doubt():
+        return CallToolResult.model_validate(await request.send())
 
 
 def _refuse(target: object, **options: object) -> None:

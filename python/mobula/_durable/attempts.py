@@ -12,7 +12,7 @@ from typing import Any, Callable, NoReturn
 from .._runtime.errors import SerializationError
 from .._runtime.poison import end_if_poisoned
 from . import values
-from .errors import Fatal, causes, described
+from .errors import Fatal, causes, denies_effect, described, leaving_in_doubt
 from .limits import ANSWER_BYTES, RESULT_BYTES_MAX, STREAM_BYTES_MAX
 from .loop import log
 from .reading import Mismatch
@@ -45,8 +45,6 @@ class StepRun:
         self._spent: dict[str, int] = {}
         self._retry_after_ms = 0
         self._exception: bytes | None = None
-        #: The last `Fatal` of `write`, which says nothing about the effect of the step.
-        self._refusal: Fatal | None = None
         self._items: deque[bytes] = deque()
         # None once the attempt has ended.
         self._room: int | None = STREAM_BYTES_MAX
@@ -76,11 +74,8 @@ class StepRun:
         it. Raises `Fatal` if the item cannot be stored or the stream is full, and after the attempt has been
         cancelled or has timed out. That leaves a `once` step in doubt.
         """
-        try:
+        with leaving_in_doubt():
             self._write(item)
-        except Fatal as refusal:
-            self._refusal = refusal
-            raise
 
     def _write(self, item: Any) -> None:
         try:
@@ -208,7 +203,7 @@ async def _outcome(workflow: str, step: Step, body: Body, run: StepRun) -> dict[
         log.warning("attempt %d of %r in %r has failed", run.attempt, step.name, workflow, exc_info=error)
         end_if_poisoned(error)
         run._exception = record_of(error)
-        if isinstance(error, Fatal) and not (step.options.once and error is run._refusal):
+        if denies_effect(error) or (isinstance(error, Fatal) and not step.options.once):
             return {"Fatal": described(error)}
         # An exception can come after the effect as well as before it.
         return {"Unknown" if step.options.once or _may_have_run(error) else "Failed": described(error)}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 
 from .._errors import MobulaError
 from .._text import readable
@@ -15,6 +16,9 @@ class Fatal(MobulaError):
 
     In a step with `once`, it also states that the step has had no effect.
     """
+
+    #: False where Mobula raises it in the body of a step, and cannot know what that has done before.
+    _denies_effect = True
 
 
 class StepFailed(MobulaError):
@@ -68,6 +72,21 @@ class EntityError(MobulaError):
 
 class EntityFailed(EntityError):
     """The method has raised an exception, or its process has ended. Nothing is stored."""
+
+
+def denies_effect(error: BaseException) -> bool:
+    """Whether the exception of a `once` function states that the function has had no effect."""
+    return isinstance(error, Fatal) and error._denies_effect
+
+
+@contextmanager
+def leaving_in_doubt() -> Iterator[None]:
+    """Surrounds an operation whose `Fatal` says nothing about the rest of a `once` function that calls it."""
+    try:
+        yield
+    except Fatal as error:
+        error._denies_effect = False
+        raise
 
 
 def described(error: BaseException) -> str:

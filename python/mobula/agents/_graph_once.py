@@ -23,7 +23,7 @@ from langchain_core.runnables import ensure_config
 from langgraph.errors import GraphInterrupt
 
 from .._durable import apps
-from .._durable.errors import Fatal, described
+from .._durable.errors import Fatal, denies_effect, described
 from .._errors import MobulaError
 from . import _checkpoint_store as store
 from ._calls import current_graph_call
@@ -256,7 +256,7 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
             yield from self.records.change(key, DONE, outcome)
 
     def _fail(self, key: str, error: BaseException) -> store.Plan[None]:
-        if isinstance(error, Fatal):
+        if denies_effect(error):
             yield from self.records.change(key, REFUSED, str(error))
         else:
             yield from self._give_up(

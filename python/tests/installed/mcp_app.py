@@ -60,6 +60,16 @@ async def refund(flow: mobula.Flow, claim: Claim) -> Claim:
     return Claim(claim.cents if approved else 0, claim.day)
 
 
+async def call_absent_tool(url: str) -> None:
+    await mobula.mcp.call(url, "absent")
+
+
+@mobula.workflow("tools.enclosing/1")
+async def enclosing(flow: mobula.Flow, call: tuple[str, bool]) -> None:
+    url, once = call
+    await flow.options(once=once).step(call_absent_tool, url)
+
+
 @mobula.workflow("tools.caller/1")
 async def caller(flow: mobula.Flow, call: tuple[str, str, dict[str, Any]]) -> Any:
     result = await mobula.mcp.call(*call, retries=1, headers={"X-Caller": flow.id})

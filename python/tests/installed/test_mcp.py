@@ -168,7 +168,6 @@ class OnCluster(TestCase):
                 self.assertEqual(self.bank.payments[run.id], 1)
 
     def test_outside_a_workflow_only_a_call_that_has_not_run_is_fatal(self):
-        """A `once` step that calls a tool takes `Fatal` to mean that it has had no effect."""
         from mcp import MCPError
 
         self.bank.plans.update(outside="invalid", slow="slow")
@@ -176,6 +175,11 @@ class OnCluster(TestCase):
         self.assertRaises(mobula.Fatal, asyncio.run, mobula.mcp.call(self.url, "absent"))
         slow = mobula.mcp.call(self.bank.url, "pay", {"id": "slow"}, timeout=0.3)
         self.assertRaises(TimeoutError, asyncio.run, slow)
+
+    def test_a_refused_call_ends_the_retries_of_its_step_but_says_nothing_about_its_effect(self):
+        once, plain = (app.enclosing.start(f"enclosing {it}", (self.url, it)) for it in (True, False))
+        self.assertRaisesRegex(mobula.WorkflowStuck, "in doubt", once.result, PATIENCE_S)
+        self.assertRaisesRegex(mobula.WorkflowFailed, "Fatal", plain.result, PATIENCE_S)
 
     def test_a_call_outlasts_its_session_and_may_take_two_rounds(self):
         for run in self.pay("expired", "expired", self.bank.old_url), self.pay("continued", "continued"):
