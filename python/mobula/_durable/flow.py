@@ -132,26 +132,27 @@ class Flow:
         It runs again after an exception, and if its process ends before the result is stored;
         `mobula.current_step().key` lets the receiver of an effect detect that. When no attempt is left, it
         raises a `StepFailed` that also has the class of the last exception. It can also raise `OverBudget`.
-        The method of an entity takes effect once in all attempts.
+        The method of an entity takes effect once in all attempts, also in a `partial`.
         """
         if not callable(function):
             getattr(function, "close", lambda: None)()
             raise TypeError("a step takes a function and its arguments: `flow.step(pay, 5)`, not `pay(5)`")
         options = self._options
-        if isinstance(function, EntityMethod):
-            (returns,) = options.returns or (function.returns,)
-            fields = function.addressed(args, kwargs)
-            step = Step(options.name or function.__name__, "Call", fields, options, returns)
-            step.arguments = _fingerprint((fields["kind"], fields["key"], *args), kwargs)
-            step.shown_arguments = _shown((fields["key"], *args), kwargs) if options.once else None
+        inner, all_args, all_kwargs = _unwrapped(function, args, kwargs)
+        if isinstance(inner, EntityMethod):
+            (returns,) = options.returns or (inner.returns,)
+            fields = inner.addressed(all_args, all_kwargs)
+            step = Step(options.name or inner.__name__, "Call", fields, options, returns)
+            # Release 0.5.0 has recorded a method in a `partial` without its receiver.
+            receiver = (inner.kind, inner.key) if inner is function else ()
+            step.arguments = _fingerprint((*receiver, *all_args), all_kwargs)
+            step.shown_arguments = _shown((inner.key, *all_args), all_kwargs) if options.once else None
             return self._perform(step)
         (returns,) = options.returns or (values.annotation_of(function, "return"),)
         # All attempts get the arguments as they are now, whatever the code does with them meanwhile.
         args, kwargs = values.copied_arguments(args, kwargs)
         body = Body(function, args, kwargs, copy_context())
-        while isinstance(function, partial):
-            args, kwargs = (*function.args, *args), {**function.keywords, **kwargs}
-            function = function.func
+        function, args, kwargs = _unwrapped(function, args, kwargs)
         name = options.name or str(getattr(function, "__name__", type(function).__name__))
         arguments = _fingerprint(options.depends_on or args, kwargs)
         step = Step(name, "Run", None, options, returns, body, arguments)
@@ -335,6 +336,15 @@ def current_flow() -> Flow | None:
 
 async def _moment(execution: Execution, step: Step) -> datetime:
     return moment(await execution.perform(step))
+
+
+def _unwrapped(
+    function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
+) -> tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]:
+    while isinstance(function, partial):
+        args, kwargs = (*function.args, *args), {**function.keywords, **kwargs}
+        function = function.func
+    return function, args, kwargs
 
 
 def _shown(args: tuple[Any, ...], kwargs: dict[str, Any]) -> str | None:

@@ -6,6 +6,7 @@ import os
 import time
 from datetime import timedelta
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 from typing import Union
 
@@ -226,6 +227,27 @@ def pay_card(cents: int, to: str) -> None:
 @mobula.workflow("bank.card/1")
 async def card(flow: mobula.Flow) -> None:
     await flow.options(once=True).step(pay_card, 500, to="anna")
+
+
+def decline() -> None:
+    raise mobula.Fatal("the confirmation timed out")
+
+
+@mobula.workflow("bank.declined/1")
+async def declined(flow: mobula.Flow) -> str:
+    try:
+        await flow.options(once=True).step(decline)
+    except mobula.StepFailed as error:
+        return f"{error}, unknown: {error.is_unknown}"
+    return "paid"
+
+
+@mobula.workflow("bank.wrapped/1")
+async def wrapped_deposit(flow: mobula.Flow) -> list[Booking]:
+    """Only a call of an entity has the types of its method, and stores its answer for a repeat."""
+    account = Account.at(flow.id)
+    await flow.step(partial(partial(account.deposit, 5), text="tea"))
+    return await flow.step(partial(account.statement))
 
 
 @mobula.workflow("bank.reminder/1", keep=float("inf"))

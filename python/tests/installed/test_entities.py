@@ -9,6 +9,7 @@ import sqlite3
 import subprocess
 import sys
 import tempfile
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import datetime, timedelta, timezone
@@ -111,6 +112,8 @@ class Entities(WithJournal):
 
         bank_app.withdrawal.start("ended", 0).result(PATIENCE_S)
         self.assertEqual(days_kept("ended"), [1])
+        bookings = bank_app.wrapped_deposit.start("wrapped").result(PATIENCE_S)
+        self.assertEqual((bookings, days_kept("wrapped")), ([Booking("tea", Decimal("0.05"))], [1, 1]))
         bank_app.late_deposit.start("open")
         eventually(lambda: days_kept("open"))
         self.assertGreater(*days_kept("open"), 100 * 365)
@@ -120,6 +123,10 @@ class Entities(WithJournal):
             mobula.WorkflowStuck, "in doubt", bank_app.card.start("card").result, PATIENCE_S
         )
         self.assertIn("arguments: 500, to='anna'", self.flows("show", "card"))
+
+    def test_the_words_of_a_fatal_do_not_leave_a_once_step_in_doubt(self):
+        said = bank_app.declined.start("declined").result(PATIENCE_S)
+        self.assertEqual(said, "Fatal: the confirmation timed out, unknown: False")
 
     def test_of_several_steps_in_doubt_the_one_that_is_named_is_settled(self):
         (self.folder / "hold late").touch()
@@ -270,6 +277,15 @@ class Workflows(WithJournal):
         eventually(lambda: "schedule daily: next" in self.flows())
         self.assertRaisesRegex(mobula.WorkflowError, "no past time", tally.backfill, "daily", noon, noon)
         self.assertRaisesRegex(mobula.WorkflowError, "no cron pattern", tally.schedule, "a", "daily", 0)
+
+    def test_replacing_the_schedule_of_another_workflow_warns(self):
+        with warnings.catch_warnings():
+            warnings.simplefilter("error", RuntimeWarning)
+            for overlap in "wait", "queue":
+                tally.schedule("yearly", "0 0 1 1 *", 0, overlap=overlap)
+        with self.assertWarnsRegex(RuntimeWarning, f"has started {tally.kind}, and now starts bank.card/1"):
+            bank_app.card.schedule("yearly", "0 0 1 1 *")
+        self.assertTrue(tally.unschedule("yearly"))
 
 
 class Stored(TestCase):
