@@ -6,6 +6,7 @@ mod times;
 
 use std::time::SystemTime;
 
+use mobula_actors::{CallError, Why};
 use mobula_node::{Node, WeakNode};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -20,6 +21,7 @@ use crate::runtime::{SCHEDULE_KIND, is_hosted};
 use crate::time::{Millis, duration, millis};
 use crate::workflow::flow::Workflow;
 use crate::workflow::format::Amounts;
+use crate::workflow::versions::unversioned;
 
 /// A handle of the schedule with a name, which starts a workflow at the times of a cron pattern.
 ///
@@ -56,8 +58,12 @@ pub enum Overlap {
     Allow,
     /// It leaves this time out.
     Skip,
-    /// It starts one run, for the latest time, within 10 s after the open one has ended.
+    /// It starts one run, for the latest time, within 10 s after the open one has ended. It logs each
+    /// earlier time that it leaves out.
     Wait,
+    /// It runs every time, one after the other and in their order, also after an outage. If more than
+    /// 1,000 times wait, it leaves out the oldest and logs them.
+    Queue,
 }
 
 impl Schedule {
@@ -101,7 +107,8 @@ impl Schedule {
     }
 
     /// Stores the schedule in place of an earlier one, and returns its next time. Setting the same again
-    /// changes nothing. The pattern has the five fields of cron, or six with the seconds in front.
+    /// changes nothing, and replacing the schedule of another workflow logs a warning. The pattern has the
+    /// five fields of cron, or six with the seconds in front.
     ///
     /// # Errors
     /// Fails if the name, the pattern, the zone or the input is invalid, if the pattern has no further
@@ -111,7 +118,11 @@ impl Schedule {
         pattern: &str,
         input: W::Input,
     ) -> Result<SystemTime, EntityError> {
-        let next = self.set_encoded(W::KIND, pattern, encode(&input).map_err(invalid)?).await?;
+        let input = encode(&input).map_err(invalid)?;
+        let (next, warning) = self.set_encoded(W::KIND, pattern, input).await?;
+        if let Some(warning) = warning {
+            tracing::warn!(target: "mobula::durable", "{warning}");
+        }
         Ok(SystemTime::UNIX_EPOCH + duration(next))
     }
 
@@ -160,21 +171,33 @@ impl Schedule {
             .map_err(EntityError::Invalid)
     }
 
+    /// Returns the next time, and a warning for the caller.
     pub(crate) async fn set_encoded(
         &self,
         kind: &str,
         pattern: &str,
         input: ByteBuf,
-    ) -> Result<Millis, EntityError> {
+    ) -> Result<(Millis, Option<String>), EntityError> {
         Name::checked(kind, &times::id(&self.name, 0)).map_err(invalid)?;
         self.check_hosted()?;
         let (pattern, zone, budget) = (pattern.to_owned(), self.zone.clone(), self.budget.clone());
-        let plan =
-            Plan { pattern, zone, kind: kind.to_owned(), input, budget, overlap: self.overlap };
-        self.entity
-            .query(|reply| SchedulerMsg::Set(plan, reply))
-            .await?
-            .map_err(EntityError::Invalid)
+        let is_queue = self.overlap == Overlap::Queue;
+        let overlap = if is_queue { Overlap::Wait } else { self.overlap };
+        let plan = Plan { pattern, zone, kind: kind.to_owned(), input, budget, overlap, is_queue };
+        let name = &self.name;
+        let warning = match self.entity.query(SchedulerMsg::Kind).await {
+            Ok(Some(earlier)) if unversioned(&earlier) != unversioned(kind) => Some(format!(
+                "the schedule {name:?} has started {earlier}, and now starts {kind} instead: if both are to run, give each schedule a name of its own"
+            )),
+            Ok(_) => None,
+            // Release 0.5.0 knows neither this question nor queues.
+            Err(EntityError::Call(CallError::Rejected(Why::Incompatible(_)))) => is_queue.then(|| {
+                format!("an older node hosts the schedule {name:?}, which therefore runs only the latest of its waiting times: set it again after the upgrade")
+            }),
+            Err(error) => return Err(error),
+        };
+        let next = self.entity.query(|reply| SchedulerMsg::Set(plan, reply)).await?;
+        Ok((next.map_err(EntityError::Invalid)?, warning))
     }
 
     fn check_hosted(&self) -> Result<(), EntityError> {

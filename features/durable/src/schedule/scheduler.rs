@@ -1,5 +1,6 @@
 //! The entity of one schedule. The names of its fields, events, messages and timers are part of the format.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use mobula_actors::{Fault, Reply, protocol};
@@ -25,6 +26,11 @@ const PAUSED: &str = "paused";
 const BACKFILL: &str = "backfill";
 /// How often a schedule that waits for an open run looks at it.
 const OVERLAP_INTERVAL: Duration = Duration::from_secs(10);
+/// A queue looks more often, since it starts one run each time and has to catch up.
+const QUEUE_INTERVAL: Duration = Duration::from_secs(1);
+const QUEUED_TIMES_MAX: usize = 1_000;
+/// The times that get a line each in the log when they are left out together.
+const LOGGED_TIMES_MAX: usize = 100;
 const BACKFILL_RUNS_MAX: usize = 10_000;
 /// The runs of a backfill that one commit starts. Their inputs have to fit into it.
 const STARTS_AT_A_TIME: usize = 8;
@@ -49,6 +55,9 @@ pub(crate) struct Plan {
     pub(super) budget: Amounts,
     #[serde(default, skip_serializing_if = "is_allowed")]
     pub(super) overlap: Overlap,
+    /// `Overlap::Queue` is stored as `Wait` with this, so that release 0.5.0 can read it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_queue: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -61,6 +70,7 @@ pub(crate) enum SchedulerMsg {
     /// The same as a stored message, which has been checked.
     Change(Change),
     BackfillDue,
+    Kind(Reply<Option<String>>),
 }
 protocol!(SchedulerMsg = "mobula.schedule/1", cold);
 
@@ -133,6 +143,7 @@ impl Entity for Scheduler {
             }
             SchedulerMsg::Change(change) => self.change(change, tx).await?,
             SchedulerMsg::BackfillDue => self.fill_in(self.backfills.clone(), tx).await?,
+            SchedulerMsg::Kind(reply) => tx.reply(reply, self.kind().map(str::to_owned)),
         }
         Ok(())
     }
@@ -174,16 +185,21 @@ impl Scheduler {
     async fn start_run(&self, tx: &mut Tx<Self>) -> Result<(), Fault> {
         let Some(plan) = &self.plan else { return Ok(()) };
         let (times, now) = (plan.times().map_err(Fault::permanent)?, tx.clock.now());
-        let time = times.latest(now).unwrap_or(self.due).max(self.due);
-        if !plan.would_overlap(tx).await? {
-            plan.start(time, tx)?;
-        } else if plan.overlap == Overlap::Wait {
-            return Ok(tx.remind(NEXT, OVERLAP_INTERVAL, SchedulerMsg::Due)?);
-        } else {
-            let run = times::id(tx.key(), time);
-            tracing::warn!(target: "mobula::durable", run, "a scheduled run is left out, because an earlier one is open");
+        let would_overlap = plan.would_overlap(tx).await?;
+        if would_overlap && plan.overlap == Overlap::Wait {
+            let pause = if plan.is_queue { QUEUE_INTERVAL } else { OVERLAP_INTERVAL };
+            return Ok(tx.remind(NEXT, pause, SchedulerMsg::Due)?);
         }
-        Ok(self.go_on(times.after(time.max(now)), tx)?)
+        let kept = if plan.is_queue { QUEUED_TIMES_MAX } else { 1 };
+        let waiting = times.back_from(now).take_while(|time| *time >= self.due);
+        let time = waiting.take(kept).last().unwrap_or(self.due);
+        log_left_out(tx.key(), &times, self.due..time, "later times are due");
+        if would_overlap {
+            log_left_out(tx.key(), &times, time..time + 1, "an earlier one is open");
+        } else {
+            plan.start(time, tx)?;
+        }
+        Ok(self.go_on(times.after(time), tx)?)
     }
 
     async fn change(&self, change: Change, tx: &mut Tx<Self>) -> Result<(), Fault> {
@@ -191,6 +207,7 @@ impl Scheduler {
         let times = plan.times().map_err(Fault::permanent)?;
         match change {
             Change::Pause if !self.is_paused => {
+                log_left_out(tx.key(), &times, self.due..tx.clock.now(), "its schedule is paused");
                 tx.persist(SchedulerEvent::Paused(true));
                 tx.forget(NEXT)?;
                 tx.remind(PAUSED, Duration::MAX, SchedulerMsg::Due)?;
@@ -284,6 +301,17 @@ impl Plan {
             &*self.kind,
         );
         Ok(!durable.journal.store.read(open).await?.is_empty())
+    }
+}
+
+fn log_left_out(schedule: &str, times: &Times, range: Range<Millis>, reason: &str) {
+    let mut runs = times.between(range.start, range.end - 1).map(|time| times::id(schedule, time));
+    for run in runs.by_ref().take(LOGGED_TIMES_MAX) {
+        tracing::warn!(target: "mobula::durable", run, "a scheduled run is left out, because {reason}");
+    }
+    if let Some((first, last)) = runs.next().zip(times.latest(range.end - 1)) {
+        let last = times::id(schedule, last);
+        tracing::warn!(target: "mobula::durable", first, last, "further scheduled runs are left out, because {reason}");
     }
 }
 

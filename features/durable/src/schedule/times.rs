@@ -39,6 +39,11 @@ impl Times {
             .take_while(move |time| *time <= to)
     }
 
+    /// Returns the times that are not later than this one, the latest first.
+    pub(super) fn back_from(&self, time: Millis) -> impl Iterator<Item = Millis> {
+        std::iter::successors(self.latest(time), |time| self.latest(time - 1))
+    }
+
     fn second(&self, time: Millis) -> Option<DateTime<Tz>> {
         self.zone.timestamp_opt(time.div_euclid(1_000), 0).single()
     }
@@ -60,7 +65,9 @@ mod tests {
         let runs = std::iter::successors(times.after(from), |time| times.after(*time)).take(3);
         // A timer fires a little late, and has to find its own time again.
         let runs = runs.inspect(|time| assert_eq!(times.latest(time + 1_500), Some(*time)));
-        runs.map(|time| id("", time)).collect()
+        let runs = Vec::from_iter(runs);
+        assert!(times.back_from(runs[2]).take(3).eq(runs.iter().rev().copied()), "{runs:?}");
+        runs.into_iter().map(|time| id("", time)).collect()
     }
 
     #[test]

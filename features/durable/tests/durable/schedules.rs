@@ -102,6 +102,33 @@ async fn an_open_run_keeps_the_next_from_starting_as_the_schedule_says() {
 }
 
 #[tokio::test]
+async fn a_queue_runs_every_time_in_turn_up_to_its_bound() {
+    static HOURS: AtomicU64 = AtomicU64::new(0);
+    let database = Database::sqlite();
+    let journal = database.journal().await;
+    let hosting =
+        |it: Durable| it.workflow::<Report>().schedules().clock(|| at(HOURS.load(SeqCst)));
+    let node = database.quick_node(hosting).await;
+    Schedule::new(&node, "q").overlap(Overlap::Queue).set::<Report>("0 * * * *", 0).await.unwrap();
+    let open = async || {
+        let actors = journal.overview(10).await.unwrap().actors.into_iter();
+        Vec::from_iter(actors.filter(|it| it.status == Status::Waiting).map(|it| it.id))
+    };
+    // The clock also has to move for the timer with which the schedule looks at the open run.
+    for (now, time) in [(4, "01T01"), (5, "01T02"), (6, "01T03"), (1_029, "02T06")] {
+        HOURS.store(now, SeqCst);
+        let id = format!("q/2027-03-{time}:00:00Z");
+        eventually(async || open().await == [id.clone()]).await;
+        let now_ms = 1_000 * (MARCH + now * 3_600) as i64;
+        eventually(async || journal.overview(10).await.unwrap().schedules[0].next_ms > now_ms)
+            .await;
+        node.workflow::<Report>(&id).signal("done", 1).await.unwrap();
+        in_time(node.workflow::<Report>(&id).result()).await.unwrap();
+    }
+    assert_eq!(completed(&journal).await.len(), 4);
+}
+
+#[tokio::test]
 async fn a_backfill_and_a_regular_time_that_are_due_together_do_not_overlap() {
     static HOURS: AtomicU64 = AtomicU64::new(100);
     let database = Database::sqlite();
