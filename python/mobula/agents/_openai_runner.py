@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Any
 
 from agents import Handoff, Model, ModelRetrySettings, ModelSettings, RunConfig, RunHooks, RunState
+from agents import agent_tool_state as tool_state
 from agents.run import get_default_agent_runner, set_default_agent_runner
 
 from .._durable.errors import StepFailed
@@ -29,6 +30,17 @@ from ._tools import charge_tool, current_tool
 def install_runner() -> None:
     if not isinstance(runner := get_default_agent_runner(), _Runner):
         set_default_agent_runner(_Runner(runner))
+
+
+def install_scopes() -> None:
+    """The SDK finds the paused runs of tools by a random id, which is the same in each replay."""
+    signature_of = tool_state._scoped_tool_call_signature
+
+    def scoped_signature(call: Any, *, scope_id: Any) -> Any:
+        flow = current_flow()
+        return signature_of(call, scope_id=(scope_id, weakref.ref(flow._execution)) if flow else scope_id)
+
+    tool_state._scoped_tool_call_signature = scoped_signature
 
 
 class _Runner:

@@ -11,6 +11,7 @@ from typing import Any
 
 import agents
 from agents import FunctionTool, ModelBehaviorError, ShellTool, Usage, UserError, function_span
+from agents.function_schema import function_schema
 from agents.tool import _DEFAULT_FAILURE_HANDLED_ATTR
 from agents.usage import deserialize_usage, serialize_usage
 from agents.util._approvals import evaluate_function_tool_approval
@@ -18,7 +19,7 @@ from pydantic_core import to_jsonable_python
 
 from .._durable.errors import Fatal, described
 from ._openai_steps import Run, active_run
-from ._tools import as_returned, watching
+from ._tools import SETTLED, as_returned, watching
 from ._values import whole_of, with_whole
 
 # The attributes that mark an object of the SDK.
@@ -64,8 +65,10 @@ def stepped_tool(tool: agents.Tool, run: Run) -> agents.Tool:
         check_tool(tool, run)
         return tool
 
-    is_once = hasattr(tool, ONCE)
-    own = tool if is_once else watched(tool, is_once=False)
+    # The function keeps its mark through `dataclasses.replace`, and a server marks the tools made from it.
+    is_marked = hasattr(tool, ONCE) or getattr(_implementation(tool), ONCE, False)
+    is_once = is_marked or getattr(tool._mcp_server_ref and tool._mcp_server_ref(), ONCE, False)
+    own = tool if is_marked else watched(tool, is_once=is_once)
     # The SDK's timer would tell the model to try again. That of the step leaves the call in doubt.
     timeout = tool.timeout_seconds if is_once else None
 
@@ -100,19 +103,23 @@ def stepped_tool(tool: agents.Tool, run: Run) -> agents.Tool:
 def watched(tool: FunctionTool, *, is_once: bool) -> FunctionTool:
     """Returns a copy whose step learns of an exception before the SDK makes a message to the model of it."""
     copied = copy.copy(tool)
-    invoker = copied.on_invoke_tool
-    function = getattr(invoker, "_invoke_tool_impl", invoker)
+    invoker, function = copied.on_invoke_tool, _implementation(copied)
 
     @wraps(function)
     async def invoke(context: Any, arguments: str) -> Any:
         with watching(tool.name, is_once, _is_about_arguments):
             return await function(context, arguments)
 
+    setattr(invoke, ONCE, is_once)
     if function is invoker:
         copied.on_invoke_tool = invoke
     else:
         invoker._invoke_tool_impl = invoke
     return copied
+
+
+def _implementation(tool: FunctionTool) -> Any:
+    return getattr(tool.on_invoke_tool, "_invoke_tool_impl", tool.on_invoke_tool)
 
 
 def _is_about_arguments(error: BaseException) -> bool:
@@ -146,7 +153,10 @@ def _added(before: Any, after: Any) -> dict[str, Any]:
 
 
 def _settled(tool: Any, value: Any) -> dict[str, Any]:
-    return _stored(tool, as_returned(value, _function_of(tool)))
+    takes_context = True
+    with suppress(Exception):
+        takes_context = function_schema(_function_of(tool), strict_json_schema=False).takes_context
+    return {**_stored(tool, as_returned(value, _function_of(tool))), SETTLED: takes_context}
 
 
 def _function_of(tool: Any) -> Any:

@@ -27,7 +27,7 @@ from ._calls import InDoubt
 from ._pydantic_limits import queued
 from ._pydantic_tools import is_answer
 from ._snapshots import working_copy
-from ._tools import as_returned, tool_step, watching
+from ._tools import SETTLED, as_returned, tool_step, watching
 from ._values import LOST, whole_of, with_whole
 
 # The patch for these steps, and the key of a stored result which says that its function needs the `flow`.
@@ -48,18 +48,18 @@ def install_outputs() -> None:
     @wraps(execute)
     async def execute_function(schema: Any, **options: Any) -> Any:
         async def call(args: Any, ctx: Any) -> Any:
-            return await _called(schema.function, partial(schema.call, args), ctx)
+            return await _called(schema.function, partial(schema.call, args), ctx, schema.takes_ctx)
 
         return await execute(SimpleNamespace(call=call), **options)
 
     @wraps(choose)
     async def execute_action(action: Any) -> Any:
-        return await _called(action, lambda _: choose(action), None)
+        return await _called(action, lambda _: choose(action), None, takes_context=False)
 
     _output.execute_output_function, _output.execute_choice_action = execute_function, execute_action
 
 
-async def _called(function: Any, call: Call, ctx: Any) -> Any:
+async def _called(function: Any, call: Call, ctx: Any, takes_context: bool) -> Any:
     flow, current = current_flow(), current_output.get()
     if flow is None or current is None:
         return await call(ctx)
@@ -73,7 +73,8 @@ async def _called(function: Any, call: Call, ctx: Any) -> Any:
     if not options.get("once") and "pauses" not in options:
         # Outside a workflow its exception ends the run at once, and often says that the output is wrong.
         options = {"retries": 0, **options}
-    return await _OutputCall(capability, ctx or current[1], name, function, call, options).run(flow)
+    output = _OutputCall(capability, ctx or current[1], name, function, call, options)
+    return await output.run(flow, takes_context)
 
 
 class _OutputCall:
@@ -86,10 +87,11 @@ class _OutputCall:
         #: The result without a stored form, if the function has run in this process.
         self._unstored: list[Any] = []
 
-    async def run(self, flow: Flow) -> Any:
+    async def run(self, flow: Flow, takes_context: bool) -> Any:
         step, ctx = f"{self._capability.name}.output.{self._name}", self._ctx
+        settled = partial(self._settled, takes_context)
         with unit_bodies_run_here() as run_here:
-            stored = await tool_step(flow, step, self._body, ctx.deps, self._settled, **queued(self._options))
+            stored = await tool_step(flow, step, self._body, ctx.deps, settled, **queued(self._options))
         if why := stored.get(NEEDS_FLOW) or stored.get(LOST):
             flow._warn(
                 f"the output function {self._name!r} runs again in each replay, since {why}: change that, "
@@ -127,9 +129,9 @@ class _OutputCall:
         stored: dict[str, Any] = JSON_CODEC.dump(CallToolResult, outcome)
         return self._with_result(stored, results[0]) if results else stored
 
-    def _settled(self, value: Any) -> dict[str, Any]:
+    def _settled(self, takes_context: bool, value: Any) -> dict[str, Any]:
         stored = JSON_CODEC.dump(CallToolResult, _ToolReturn(None))
-        return self._with_result(stored, as_returned(value, self._function))
+        return {**self._with_result(stored, as_returned(value, self._function)), SETTLED: takes_context}
 
     def _with_result(self, stored: dict[str, Any], result: Any) -> dict[str, Any]:
         stored = with_whole(stored, result, None, self._function)

@@ -40,8 +40,8 @@ from ._calls import is_added, warn_of_new_toolset
 from ._contexts import step_with_context
 from ._pydantic_limits import queued
 from ._pydantic_models import ask, compact, inputs_of, is_final, model_error, step_options
-from ._pydantic_tools import options_of
-from ._tools import as_returned, tool_step
+from ._pydantic_tools import TOOL_OPTIONS, is_of_server, options_of
+from ._tools import SETTLED, as_returned, tool_step
 from ._values import whole_of, with_whole
 
 # The ids of models that a run was given begin with this. They differ between processes.
@@ -88,6 +88,9 @@ class Backend(DurableOperationBackend):  # type: ignore[misc]
         if self.config_of(tool, tool_name) is False:
             return False
         options = options_of(tool.tool_def)
+        for name in options.keys() - TOOL_OPTIONS:
+            known = ", ".join(TOOL_OPTIONS)
+            raise UserError(f"the tool {tool_name!r} has the unknown option {name!r}: use one of {known}")
         # Validating the arguments is a step too, but has none of the tool's effects and costs.
         return options if isinstance(operation.operation_id, ToolsetCallToolId) else {}
 
@@ -155,7 +158,8 @@ class _Operation:
             return await record_child_workflow_usage(ctx, self.operation.handler(replace(params, ctx=ctx)))
 
         def settled(value: Any) -> Any:
-            return dump(_ToolReturn(as_returned(value, function)))
+            takes_context = getattr(_schema_of(params), "takes_ctx", not is_of_server(params.tool.tool_def))
+            return {**dump(_ToolReturn(as_returned(value, function))), SETTLED: takes_context}
 
         # The timeout of a hook or a run would leave a tool running, and report it as not done.
         is_shielded = bool(options.get("once")) and flow.patched("mobula.shield")
@@ -209,10 +213,13 @@ def _with_deps(params: Any, deps: Any) -> Any:
     return replace(params, **{field: replace(getattr(params, field), deps=deps)})
 
 
+def _schema_of(params: Any) -> Any:
+    return getattr(getattr(getattr(params, "tool", None), "call_func", None), "__self__", None)
+
+
 def _function_of(params: Any) -> Any:
     """The function whose annotation describes the result. The tools of servers have none."""
-    call = getattr(getattr(params, "tool", None), "call_func", None)
-    function = getattr(getattr(call, "__self__", None), "function", None)
+    function = getattr(_schema_of(params), "function", None)
     with suppress(TypeError):
         # The operator gives the `return_value` of a `ToolReturn`.
         if function and ToolReturn in (kind := values.annotation_of(function, "return"), get_origin(kind)):

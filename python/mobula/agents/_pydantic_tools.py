@@ -8,28 +8,29 @@ from functools import partial, wraps
 from traceback import walk_tb
 from typing import Any
 
-from pydantic_ai import ToolDefinition, UserError, _usage_attribution
+from pydantic_ai import FunctionToolset, ToolDefinition, _usage_attribution
 from pydantic_ai.exceptions import ApprovalRequired, CallDeferred, ModelRetry, ToolFailed, ToolRetryError
 from pydantic_ai.toolsets import WrapperToolset
 
 from .._durable.attempts import _may_have_run
 from .._durable.errors import leaves
-from ._tools import charge_tool, is_repeatable, watching
+from ._tools import charge_tool, is_repeatable, warn, watching
 
 METADATA_KEY = "mobula"
 TOOL_OPTIONS = ("once", "pauses", "queue", "reserve", "retries", "timeout")
+REPEATS = {"pauses", "retries"}
 
 
 def options_of(definition: ToolDefinition) -> dict[str, Any]:
     """The options of a tool's step. A tool of an MCP server has `once`, unless it is said to be harmless."""
-    metadata, options = definition.metadata or {}, _stated(definition)
-    for name in options.keys() - TOOL_OPTIONS:
-        known = ", ".join(TOOL_OPTIONS)
-        raise UserError(f"the tool {definition.name!r} has the unknown option {name!r}: use one of {known}")
-    is_mcp = {"annotations", "meta", "task"} <= metadata.keys()
-    if is_mcp and not is_repeatable(metadata["annotations"]) and not {"pauses", "retries"} & options.keys():
+    metadata, options = definition.metadata or {}, stated_options(definition)
+    if is_of_server(definition) and not is_repeatable(metadata["annotations"]) and not REPEATS & set(options):
         return {"once": True, **options}
     return dict(options)
+
+
+def is_of_server(definition: ToolDefinition) -> bool:
+    return {"annotations", "meta", "task"} <= (definition.metadata or {}).keys()
 
 
 class WatchedToolset(WrapperToolset):  # type: ignore[misc]
@@ -43,6 +44,9 @@ class WatchedToolset(WrapperToolset):  # type: ignore[misc]
         return await self.wrapped.get_tool_for_tool_def(*args, **options)
 
     async def call_tool(self, name: str, tool_args: Any, ctx: Any, tool: Any) -> Any:
+        own = isinstance(self.wrapped, FunctionToolset) and self.wrapped.tools.get(tool.original_name)
+        if own and has_stated_once(own) and "once" not in stated_options(tool.tool_def):
+            warn(f"the tool {name!r} may run twice, since a wrapper has removed `once` from its metadata")
         with watching_tool(tool.tool_def):
             return await self.wrapped.call_tool(name, tool_args, ctx, tool)
 
@@ -52,8 +56,8 @@ def watching_tool(definition: ToolDefinition) -> AbstractContextManager[None]:
     return watching(definition.name, bool(options_of(definition).get("once")), is_harmless)
 
 
-def has_stated_once(definition: ToolDefinition) -> bool:
-    return bool(_stated(definition).get("once"))
+def has_stated_once(tool: Any) -> bool:
+    return bool(stated_options(tool).get("once"))
 
 
 def install_meter() -> None:
@@ -68,8 +72,10 @@ def install_meter() -> None:
     _usage_attribution.record_usage = record_usage
 
 
-def _stated(definition: ToolDefinition) -> Mapping[str, Any]:
-    return (definition.metadata or {}).get(METADATA_KEY) or {}
+def stated_options(tool: Any) -> Mapping[str, Any]:
+    """Takes a tool, its definition or a toolset. Pydantic AI itself refuses options that are no dict."""
+    options = (tool.metadata or {}).get(METADATA_KEY)
+    return options if isinstance(options, Mapping) else {}
 
 
 def is_answer(is_stated_once: bool, error: BaseException) -> bool:

@@ -18,13 +18,16 @@ from pydantic_core import to_json
 from .._durable import values
 from .._durable.attempts import _current, current_step
 from .._durable.errors import Fatal, StepFailed, described
-from .._durable.flow import Flow
+from .._durable.flow import Flow, current_flow
 from .._durable.providers import RETRIES
 from ._calls import InDoubt, as_result, current_graph_call
 from ._contexts import step_with_context
+from ._snapshots import IMMUTABLE
 
 # The key of a stored result which says that a tool with `once` was not reached, and why.
 UNREACHED = "mobula.unreached"
+# The key of a stored result which says that an operator has stated it, for a tool that takes the context.
+SETTLED = "mobula.settled"
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.2, 30.0
 
 
@@ -67,6 +70,8 @@ async def tool_step(
 
     for retry in range(RETRIES + 1):
         result = await step_with_context(flow_of_step, name, attempt, context, **options)
+        if result.pop(SETTLED, False) and not isinstance(context, IMMUTABLE):
+            flow._warn(f"the step {name!r} was settled, so the context lacks what its tool may have changed")
         if UNREACHED not in result:
             return result
         if retry < RETRIES:
@@ -96,6 +101,15 @@ def watching(tool: str, is_once: bool, is_answer: Callable[[BaseException], bool
         elif run.begun and not is_answer(error):
             run.doubt = run.doubt or error
         raise
+
+
+def is_in_run() -> bool:
+    """Whether this is the code of a workflow or the body of a step."""
+    return current_flow() is not None or _current.get(None) is not None
+
+
+def warn(text: str) -> None:
+    (current_flow() or current_step())._warn(text)
 
 
 def charge_tool(tokens: int) -> None:

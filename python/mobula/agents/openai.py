@@ -19,7 +19,7 @@ from .._durable.providers import EXTRA_TOKENS, MAX_TOKENS, RETRIES, ModelOptions
 from .._durable.queues import Queue
 from .._durable.steps import Duration
 from ._openai_answers import install_listeners
-from ._openai_runner import install_runner
+from ._openai_runner import install_runner, install_scopes
 from ._openai_steps import Run, current_run
 from ._openai_tools import ONCE, is_agent, watched
 
@@ -29,6 +29,7 @@ Marked = TypeVar("Marked")
 
 install_listeners()
 install_runner()
+install_scopes()
 
 
 async def run(

@@ -30,6 +30,7 @@ from .._durable.queues import Queue
 from .._durable.steps import Duration
 from ._pydantic_limits import install_limits
 from ._pydantic_models import ServingModel, current_bill, writing_text
+from ._pydantic_once import install_once
 from ._pydantic_outputs import OPTIONS, current_output, install_outputs
 from ._pydantic_steps import GIVEN_MODEL, Backend
 from ._pydantic_tools import (
@@ -47,6 +48,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 
 install_limits()
 install_meter()
+install_once()
 install_outputs()
 
 

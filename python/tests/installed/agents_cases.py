@@ -16,6 +16,7 @@ import agents_comparison
 import agents_values
 import mobula
 import skips
+from agents_comparison import Enough
 from agents_model import Model, notes
 from mobula._durable import apps
 from mobula._runtime.driver import current, find_binary
@@ -36,10 +37,6 @@ def load(app, *packages):
         patch.start()
         unittest.addModuleCleanup(patch.stop)
     return importlib.import_module(app)
-
-
-class Enough(Exception):
-    """Ends a crash test after its first execution."""
 
 
 class WithModel:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import mobula
 import pydantic
-from agents_comparison import PHOTO, Garbled, Receipt, client_at, outcome_of
+from agents_comparison import PHOTO, Garbled, Receipt, client_at
 from agents_model import note, switch_off_telemetry
 from agents_values import VALUES
 
@@ -135,11 +135,6 @@ async def support(flow: mobula.Flow, job: Job) -> str:
         return await globals()[job.case](job)
     except mobula.OverBudget:
         return "over budget"
-
-
-@mobula.workflow("agents.openai.compared/1")
-async def compared(flow: mobula.Flow, job: Job) -> str:
-    return await outcome_of(globals()[job.case], job)
 
 
 async def plain(job, agent=None, input=None, **options):

@@ -5,6 +5,7 @@ import json
 from unittest import mock
 
 import agents_cases
+import agents_comparison
 import mobula
 from agents_cases import PARALLEL
 from agents_comparison import Trial, asking
@@ -14,11 +15,16 @@ from support import PATIENCE_S, TestCase
 
 
 def setUpModule():
-    Case.app = agents_cases.load("agents_openai_app", "agents")
+    Case.features = agents_cases.load("agents_openai_features", "agents")
+    Case.app = Case.features.app
 
 
 class Case(TestCase):
     package, adapter, extra = "agents", "openai", "openai-agents"
+
+
+class Features(agents_comparison.CrashComparison, agents_cases.WithModel, Case):
+    title = "OpenAI's SDK"
 
 
 class Kills(agents_cases.Kills, Case):

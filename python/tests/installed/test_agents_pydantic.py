@@ -6,6 +6,7 @@ from pathlib import Path
 from unittest import mock
 
 import agents_cases
+import agents_comparison
 import mobula
 import skips
 from agents_cases import PARALLEL
@@ -14,11 +15,12 @@ from agents_model import notes
 
 from support import PATIENCE_S, TestCase, eventually
 
-OUTPUT = "with_output_that_pays"
+OUTPUT, AROUND = "with_output_that_pays", "with_once_around_a_dynamic_toolset"
 
 
 def setUpModule():
-    Case.app = agents_cases.load("agents_pydantic_app", "pydantic_ai", "openai", "fastmcp")
+    Case.features = agents_cases.load("agents_pydantic_features", "pydantic_ai", "openai", "fastmcp")
+    Case.app = Case.features.app
 
 
 class Case(TestCase):
@@ -34,6 +36,10 @@ class Conformance(Case):
         done = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, timeout=PATIENCE_S)
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         self.assertNotIn("skipped", done.stdout)
+
+
+class Features(agents_comparison.CrashComparison, agents_cases.WithModel, Case):
+    title = "Pydantic AI"
 
 
 class Kills(agents_cases.Kills, Case):
@@ -91,6 +97,20 @@ class OnNode(agents_cases.OnNode, Case):
         Trial("a streamed run is cut", [{"say": LONG, "first": ["cut"]}], "streamed", better=LONG),
         Trial("a dynamic toolset", [[["ship", {"name": "error"}]], "done"], "with_dynamic_mcp"),
         Trial("a dynamic toolset fails", paying("ship", name="invalid"), "with_dynamic_mcp", **SETTLED),
+        Trial("once around a dynamic toolset", paying("transfer", then="raise"), AROUND, **PAID),
+        Trial("retries around once", paying("pay"), "with_retries_around_once", warning="keeps its `once`"),
+        Trial(
+            "retries within once", paying("pay"), "with_retries_within_once", warning="its toolset's `once`"
+        ),
+        Trial("repeats that are stated", paying("pay"), "with_stated_repeats"),
+        Trial("a wrapper removes once", paying("pay"), "with_careless_wrapper", warning="has removed `once`"),
+        Trial(
+            "a cancelled output function",
+            paying("final_result"),
+            "with_cancelled_output",
+            better="cancelled",
+            warning="has had its effect",
+        ),
         *(
             Trial(f"once and an output that must {it}", paying("final_result", then=it), OUTPUT, **PAID)
             for it in ("raise", "garble")
