@@ -158,8 +158,7 @@ class _Operation:
             return await record_child_workflow_usage(ctx, self.operation.handler(replace(params, ctx=ctx)))
 
         def settled(value: Any) -> Any:
-            takes_context = getattr(_schema_of(params), "takes_ctx", not is_of_server(params.tool.tool_def))
-            return {**dump(_ToolReturn(as_returned(value, function))), SETTLED: takes_context}
+            return {**dump(_ToolReturn(as_returned(value, function))), SETTLED: _may_take_context(params)}
 
         # The timeout of a hook or a run would leave a tool running, and report it as not done.
         is_shielded = bool(options.get("once")) and flow.patched("mobula.shield")
@@ -215,6 +214,12 @@ def _with_deps(params: Any, deps: Any) -> Any:
 
 def _schema_of(params: Any) -> Any:
     return getattr(getattr(getattr(params, "tool", None), "call_func", None), "__self__", None)
+
+
+def _may_take_context(params: Any) -> bool:
+    """The tool of a dynamic toolset is known only by its definition."""
+    definition = getattr(getattr(params, "tool", params), "tool_def", None)
+    return bool(getattr(_schema_of(params), "takes_ctx", not (definition and is_of_server(definition))))
 
 
 def _function_of(params: Any) -> Any:

@@ -97,7 +97,9 @@ class OnNode(agents_cases.OnNode, Case):
         Trial("a streamed run is cut", [{"say": LONG, "first": ["cut"]}], "streamed", better=LONG),
         Trial("a dynamic toolset", [[["ship", {"name": "error"}]], "done"], "with_dynamic_mcp"),
         Trial("a dynamic toolset fails", paying("ship", name="invalid"), "with_dynamic_mcp", **SETTLED),
-        Trial("once around a dynamic toolset", paying("transfer", then="raise"), AROUND, **PAID),
+        Trial(
+            "once around a dynamic toolset", paying("transfer", then="raise"), AROUND, **{**PAID, **SETTLED}
+        ),
         Trial("retries around once", paying("pay"), "with_retries_around_once", warning="keeps its `once`"),
         Trial(
             "retries within once", paying("pay"), "with_retries_within_once", warning="its toolset's `once`"
