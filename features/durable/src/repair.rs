@@ -59,16 +59,24 @@ impl Journal {
     }
 
     /// Loads a stuck actor again, and delivers its messages that were set aside. A workflow that has failed
-    /// continues from the step that failed, with the same idempotency keys.
+    /// or is out of retries continues from the step that failed, with its children and the same idempotency keys.
     ///
     /// # Errors
-    /// Fails if the actor is not stuck and has no such messages. A failed workflow cannot continue if it has
-    /// reacted with further steps, if it was cancelled, if it is a child, or if it has failed with one.
+    /// Fails if the actor is not stuck and has no such messages. A failed workflow cannot continue if it or a
+    /// child has reacted with further steps, or if it was cancelled. A child continues only with its parent.
     pub async fn retry(&self, kind: &str, id: &str) -> Result<()> {
-        let failed =
-            "SELECT id FROM mobula_actor WHERE kind = $1 AND name = $2 AND status = 'failed'";
+        let failed = "SELECT id FROM mobula_actor WHERE kind = $1 AND name = $2
+            AND (status = 'failed' OR (status = 'stuck' AND reason LIKE 'out of retries:%'))";
         if !self.store.read(sql!(failed, kind, id)).await?.is_empty() {
-            return self.resume(Name::checked(kind, id)?).await;
+            let workflow = Name::checked(kind, id)?;
+            return match self.retry_of(&workflow).await {
+                Ok(command) => self.command(workflow, &command).await,
+                Err(JournalError::Invalid(why)) => Err(JournalError::Invalid(format!(
+                    "{id:?} cannot continue, because {why}; `mobula flows fork` runs its steps again from one of \
+                     them, with other keys, so that their effects are repeated"
+                ))),
+                Err(error) => Err(error),
+            };
         }
         let restore = sql!(
             "UPDATE mobula_message SET due_at = 0, error = '' WHERE kind = $1 AND name = $2 AND due_at IS NULL RETURNING id",
@@ -139,14 +147,17 @@ impl Journal {
         }
         // This includes what the original was given later.
         let budget = history.start.map(|start| start.budget).unwrap_or_default();
-        let entries =
-            self.entries(&original).await?.1.into_iter().filter_map(|entry| match entry {
-                Entry::Started(start) => {
-                    Some(Entry::Started(Start::new(start.input, budget.clone())))
-                }
-                entry if entry.is_incidental() => None,
-                entry => entry.step().is_some_and(|step| step < from).then_some(entry),
-            });
+        // The fork has no end to take back, only results.
+        let again = |step| Entry::Settled { step, output: None };
+        let entries = self.entries(&original).await?.1.into_iter().flat_map(|entry| match entry {
+            Entry::Retried(retried) => retried.steps.into_iter().map(again).collect(),
+            entry => vec![entry],
+        });
+        let entries = entries.filter_map(|entry| match entry {
+            Entry::Started(start) => Some(Entry::Started(Start::new(start.input, budget.clone()))),
+            entry if entry.is_incidental() => None,
+            entry => entry.step().is_some_and(|step| step < from).then_some(entry),
+        });
         let body =
             self.sealer.seal(&fork, Slot::Record(1), &encode_unbounded(&Vec::from_iter(entries))?);
         self.intervene(vec![
@@ -205,15 +216,31 @@ impl Journal {
         self.command(parent, &ended).await
     }
 
-    async fn resume(&self, workflow: Name) -> Result<()> {
-        let (step, attempt) = self.history(&workflow).await?.1.failed_step().map_err(|why| {
-            let id = &workflow.name;
-            JournalError::Invalid(format!(
-                "{id:?} cannot continue, because {why}: `mobula flows fork` runs its steps again from one of them, with \
-                 other keys, so that their effects are repeated"
-            ))
-        })?;
-        self.command(workflow, &Command::Settle { step, attempt, output: None }).await
+    /// Returns the command that continues a workflow which has failed or is out of retries.
+    pub(crate) async fn retry_of(&self, workflow: &Name) -> Result<Command> {
+        let history = self.history(workflow).await?.1;
+        if history.end.is_none() {
+            return Ok(Command::Retry { parent: None });
+        }
+        if let Some((parent, _)) = history.parent() {
+            return Err(JournalError::Invalid(format!(
+                "it continues only with its parent {:?}",
+                parent.name
+            )));
+        }
+        let retried = history.retried().map_err(|why| JournalError::Invalid(why.into()))?;
+        let command = history.retry_command(&retried);
+        let mut unchecked = vec![(history, retried)];
+        while let Some((history, retried)) = unchecked.pop() {
+            for child in retried.steps.iter().filter_map(|step| history.progress(*step).child) {
+                let history = self.history(&child).await?.1;
+                let retried = history.retried().map_err(|why| {
+                    JournalError::Invalid(format!("its child {:?} cannot: {why}", child.name))
+                })?;
+                unchecked.push((history, retried));
+            }
+        }
+        Ok(command)
     }
 
     pub(crate) async fn resolve(&self, workflow: Name, output: Option<ByteBuf>) -> Result<()> {

@@ -29,7 +29,7 @@ class Host:
         for kind, workflow in apps.workflows.items():
             reader_of(workflow.takes), reader_of(workflow.returns)
             fields = {"kind": kind, "keep_ms": workflow.keep_ms, "is_strict": workflow.is_strict}
-            declared.append({"Workflow": fields})
+            declared.append({"Workflow": {**fields, "waits_for_operator": workflow.waits_for_operator}})
         for kind, entity in apps.entities.items():
             entity.check_types()
             declared.append({"Entity": {"kind": kind}})

@@ -36,6 +36,7 @@ def workflow(
     fails_on: type[Exception] | tuple[type[Exception], ...] = (),
     strict: bool = False,
     over_budget: Literal["raise", "wait"] = "raise",
+    out_of_retries: Literal["raise", "wait"] = "raise",
 ) -> Callable[[Code[Input, Output]], Workflow[Input, Output]]:
     """Declares an async function that continues where it was after a crash.
 
@@ -46,7 +47,8 @@ def workflow(
 
     If a replay gives a step other arguments, or the code uses the network between steps, the workflow gets a
     warning; with `strict` it is stuck. With `over_budget="wait"`, a step for which too little is left waits
-    for `add_budget` instead of raising `OverBudget`.
+    for `add_budget` instead of raising `OverBudget`. With `out_of_retries="wait"`, a step whose retries are
+    spent leaves the workflow stuck until `mobula flows retry` instead of raising `StepFailed`.
 
         @mobula.workflow("shop.refund/1")
         async def refund(flow: mobula.Flow, cents: int) -> int:
@@ -60,14 +62,15 @@ def workflow(
     if not all(isinstance(it, type) and issubclass(it, Exception) for it in failures):
         raise TypeError(f"`fails_on` must be a class of exceptions or a tuple of them, not {fails_on!r}")
 
-    if over_budget not in ("raise", "wait"):
-        raise ValueError(f'`over_budget` must be "raise" or "wait", not {over_budget!r}')
+    for option, choice in (("over_budget", over_budget), ("out_of_retries", out_of_retries)):
+        if choice not in ("raise", "wait"):
+            raise ValueError(f'`{option}` must be "raise" or "wait", not {choice!r}')
 
     def declare(function: Code[Input, Output]) -> Workflow[Input, Output]:
         made: Workflow[Input, Output] = Workflow(kind)
         made.function, made.parameter = function, _input_parameter(function)
         made.keep_ms, made.fails_on, made.__doc__ = milliseconds(keep, "keep"), failures, function.__doc__
-        made.is_strict = bool(strict)
+        made.is_strict, made.waits_for_operator = bool(strict), out_of_retries == "wait"
         if over_budget == "wait":
             made.options = Options(waits_for_budget=True)
         apps.check_kind(kind, function)
@@ -90,7 +93,7 @@ class Workflow(Generic[Input, Output]):
     parameter: inspect.Parameter | None = None
     keep_ms = 0
     fails_on: tuple[type[Exception], ...] = ()
-    is_strict = False
+    is_strict = waits_for_operator = False
     #: The options that all its steps begin with.
     options = NO_OPTIONS
 
@@ -142,19 +145,20 @@ class Workflow(Generic[Input, Output]):
         *,
         zone: str = "UTC",
         budget: Mapping[str, int] | None = None,
-        overlap: Literal["allow", "skip", "wait"] = "allow",
+        overlap: Literal["allow", "skip", "wait", "queue"] = "allow",
     ) -> datetime:
         """Starts a workflow at each time of a cron pattern from now on, and returns the next such time.
 
         The schedule is stored under `name`, in place of an earlier one, and each run has the id `NAME/TIME`.
-        After an outage only the latest missed time runs. If a run is still open at the next time, `overlap`
-        says whether another starts beside it, is left out, or waits for its end. Raises `WorkflowError` for
-        an invalid pattern or time zone.
+        If a run is still open at the next time, `overlap` decides: "allow" starts another beside it, "skip"
+        leaves the time out, "wait" afterwards runs only the latest time, and "queue" runs every time in turn,
+        up to 1,000 that wait. After an outage, all but "queue" run only the latest missed time. Warns if it
+        replaces the schedule of another workflow. Raises `WorkflowError` for an invalid pattern or time zone.
 
             report.schedule("nightly", "0 3 * * *", zone="Europe/Berlin")
         """
-        if overlap not in ("allow", "skip", "wait"):
-            raise ValueError(f"`overlap` must be 'allow', 'skip' or 'wait', not {overlap!r}")
+        if overlap not in ("allow", "skip", "wait", "queue"):
+            raise ValueError(f"`overlap` must be 'allow', 'skip', 'wait' or 'queue', not {overlap!r}")
         plan = {
             "overlap": overlap,
             "pattern": checked_name(pattern, "the pattern"),
@@ -162,7 +166,10 @@ class Workflow(Generic[Input, Output]):
             "input": text_of(self.encode_input(input)),
             "budget": checked_amounts(budget or {}, "budget"),
         }
-        next_ms = Request(self.kind, checked_name(name, "the name of a schedule"), {"schedule": plan}).wait()
+        request = Request(self.kind, checked_name(name, "the name of a schedule"), {"schedule": plan})
+        next_ms, warning = request.wait()
+        if warning is not None:
+            warnings.warn(warning, RuntimeWarning, stacklevel=2)
         return moment(next_ms)
 
     def unschedule(self, name: str) -> bool:

@@ -2,6 +2,7 @@
 //! whether or not nodes are running.
 
 mod launched;
+mod retry;
 mod settle;
 mod signal;
 mod text;
@@ -92,8 +93,13 @@ enum FlowAction {
         from: u32,
     },
     /// Load a stuck workflow or entity again, and deliver messages that were set aside. A failed workflow continues
-    /// from the step that failed.
-    Retry { id: String },
+    /// from the step that failed, with its children.
+    Retry {
+        #[arg(required_unless_present = "from")]
+        id: Option<String>,
+        #[command(flatten)]
+        span: retry::Span,
+    },
     /// Delete the oldest message that an entity or a sink is retrying, or else has set aside.
     Skip { id: String },
     /// Remove a schedule. The workflows that it has started go on.
@@ -237,13 +243,16 @@ impl FlowsArgs {
                     .list(journal, &Filter { kind, status: *status, waits_for }, *limit)
                     .await;
             }
+            Retry { id: None, span } => {
+                return self.render(&span.retry(journal, self.kind.as_deref()).await?, retry::text);
+            }
             Show { id }
             | Signal { id, .. }
             | Budget { id, .. }
             | Cancel { id }
             | Settle { id, .. }
             | Fork { id, .. }
-            | Retry { id }
+            | Retry { id: Some(id), .. }
             | Skip { id }
             | Unschedule { name: id }
             | Pause { name: id }

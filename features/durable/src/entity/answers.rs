@@ -91,6 +91,13 @@ pub(crate) fn release(runtime: &Runtime, entity: &Name, key: &str, keep: Duratio
     )
 }
 
+/// Returns the statement that deletes the answer to a step. It is only for an answer that has had no effect.
+#[cfg(feature = "python")]
+pub(crate) fn forget(entity: &Name, key: &str) -> Statement {
+    let delete = "DELETE FROM mobula_answer WHERE kind = $1 AND name = $2 AND request = $3";
+    sql!(delete, &*entity.kind, &*entity.name, key)
+}
+
 pub(crate) async fn delete_expired(runtime: &Runtime) {
     let delete = sql!(
         "DELETE FROM mobula_answer WHERE id IN (SELECT id FROM mobula_answer WHERE expires_at < $1 LIMIT $2)

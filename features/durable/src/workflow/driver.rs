@@ -31,10 +31,11 @@ use super::protocol::{FlowMsg, SentCommand, WorkflowError, admit};
 use super::{settlement, versions};
 use crate::codec::{Name, encode_unbounded};
 use crate::host::Behaviour;
-use crate::journal::Outgoing;
+use crate::journal::{Outgoing, queries};
 use crate::limits::BATCH_MESSAGES_MAX;
 use crate::run::{Halt, Run, Stored, unreadable};
 use crate::status::{Condition, Status};
+use crate::store::FORMAT;
 
 /// How often a waiting workflow checks whether it can leave memory.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -53,6 +54,8 @@ pub(crate) struct Workflows {
     pub(super) keep: Duration,
     /// Whether a replay that differs gets stuck.
     pub(super) is_strict: bool,
+    /// Whether a step whose retries are spent waits for an operator.
+    pub(super) waits_for_operator: bool,
 }
 
 impl Workflows {
@@ -81,11 +84,17 @@ impl Behaviour for Workflows {
                 .as_ref()
                 .map(|(_, at)| crate::time::duration(run.runtime.clock.now() - at));
             if age.is_some_and(|age| age >= self.keep) {
+                history
+                    .left_maps()
+                    .flat_map(|map| queries::erase(&map, FORMAT))
+                    .for_each(|it| run.stage(it));
+                run.flush().await;
                 return run.erase().await;
             }
             let execution =
                 Execution::new(run.runtime.clone(), run.name.clone(), history, self.is_strict);
             execution.state().keep = self.keep;
+            execution.state().waits_for_operator = self.waits_for_operator;
             execution.state().stored_reason.clone_from(&run.condition.reason);
             let code = self.begin(&execution);
             let has_messages = run.had_messages;
@@ -195,7 +204,9 @@ impl WorkflowDriver<'_> {
             let mut state = self.execution.state();
             state.pass_cancellation_on();
             state.record_published();
-            let has_entries = !state.unsaved.is_empty() || !state.outgoing.is_empty();
+            let has_entries = !state.unsaved.is_empty()
+                || !state.outgoing.is_empty()
+                || !state.statements.is_empty();
             let has_changes = has_entries || !self.acks.is_empty() || self.run.has_staged();
             let is_ready = has_changes
                 || state.wants_messages

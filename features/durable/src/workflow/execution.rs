@@ -27,11 +27,11 @@ use super::options::Options;
 use super::published::Published;
 use super::settlement::Proposal;
 use crate::codec::{Name, decode};
-use crate::journal::Outgoing;
+use crate::journal::{Outgoing, queries};
 use crate::limits::STEPS_MAX;
 use crate::runtime::Runtime;
 use crate::status::{Condition, REFUSED_SIGNAL, Status};
-use crate::store::Statement;
+use crate::store::{FORMAT, Statement};
 use crate::time::{Millis, millis};
 
 /// Counts the workflows that have ended with an error.
@@ -69,6 +69,9 @@ pub(super) struct State {
     pub(super) is_in_turn: bool,
     /// The number of steps that such code awaits. The workflow waits only if all of them do.
     pub(super) open_steps: usize,
+    /// Those among them that it has cancelled, or that clean up.
+    #[cfg(feature = "python")]
+    pub(super) unwinding: BTreeSet<u32>,
     /// Why the code cannot continue, if it is stuck.
     pub(super) stuck: Option<String>,
     /// The reason for its status that the journal had when the workflow was loaded.
@@ -99,6 +102,8 @@ pub(super) struct State {
     pub(super) next_input: Option<ByteBuf>,
     /// Whether a replay that differs gets stuck.
     pub(super) is_strict: bool,
+    /// Whether a step whose retries are spent waits for an operator.
+    pub(super) waits_for_operator: bool,
     /// How long the workflow is kept after its end.
     pub(super) keep: Duration,
     /// Whether the code only replays the history for a check, and what it has found to differ there.
@@ -152,6 +157,29 @@ impl State {
             steps = dependent.map(|(step, _)| *step).collect();
         }
         self.cancel_children(&steps);
+    }
+
+    /// Sends the end of this workflow, which has the name `child`, to the step that waits for it.
+    pub(super) fn tell_parent(
+        &mut self,
+        child: &Name,
+        (parent, step): (Name, u32),
+        result: StepResult,
+        at: Millis,
+        exception: Option<ByteBuf>,
+    ) {
+        // The parent gets a figure for each unit of the budget. Those that were used replace the zeros.
+        let units = self.history.start.iter().flat_map(|start| start.budget.keys());
+        let spent = units.map(|unit| (unit.clone(), 0)).chain(self.history.used.clone()).collect();
+        let (child, at) = (child.clone(), Some(at));
+        let ended = Command::ChildEnded { step, child, result, spent, at, exception };
+        self.outgoing.push((parent, ended));
+    }
+
+    /// Erases the checkpoints that failed graphs have left, once no retry can need them.
+    pub(super) fn erase_left_maps(&mut self) {
+        self.statements
+            .extend(self.history.left_maps().flat_map(|map| queries::erase(&map, FORMAT)));
     }
 
     /// Whether no further attempt may begin in this activation.
@@ -381,27 +409,16 @@ impl Execution {
         }
         let mut state = self.state();
         let at = self.runtime.clock.now();
-        if let Some(start) = &state.history.start
-            && let Some((parent, step)) = start.parent.clone()
-        {
-            // The parent gets a figure for each unit of the budget. Those that were used replace
-            // the zeros.
-            let unused = start.budget.keys().map(|unit| (unit.clone(), 0));
-            let spent = unused.chain(state.history.used.clone()).collect();
-            let ended = Command::ChildEnded {
-                step,
-                child: self.name.clone(),
-                result: result.clone(),
-                spent,
-                at: Some(at),
-                exception,
-            };
-            state.outgoing.push((parent, ended));
+        if let Some(parent) = state.history.parent().cloned() {
+            state.tell_parent(&self.name, parent, result.clone(), at, exception);
         }
         if result.as_ref().is_err_and(|error| *error != StepError::Cancelled) {
             Counter::of(FAILED_METRIC, &[]).increment(1);
         }
         state.record(Entry::Ended { result, at });
+        if !state.history.may_go_on() {
+            state.erase_left_maps();
+        }
     }
 
     /// Returns the execution that takes the place of this one, if its code has continued as new.
@@ -410,12 +427,14 @@ impl Execution {
         let input = old.next_input.take()?;
         old.leave_queues();
         old.record_published();
+        old.erase_left_maps();
         // What the old code has sent is committed with the first record of the new one.
         let outgoing = take(&mut old.outgoing);
         let (messages, statements) = (take(&mut old.messages), take(&mut old.statements));
         let (evicted, is_strict, keep) = (old.evicted, old.is_strict, old.keep);
         let mut new =
             State { outgoing, messages, statements, evicted, is_strict, keep, ..State::default() };
+        new.waits_for_operator = old.waits_for_operator;
         old.history.continuation(input).into_iter().for_each(|entry| new.record(entry));
         let runtime = self.runtime.clone();
         let name = self.name.clone();

@@ -71,6 +71,9 @@ pub trait Workflow: 'static {
     /// Whether a workflow is stuck when a replay gives a step other [arguments](Flow::arguments). By default it
     /// goes on with a warning.
     const STRICT: bool = false;
+    /// Whether a step whose [retries](Flow::retries) are spent waits for an operator. The workflow is then stuck
+    /// until `mobula flows retry`, and only a permanent fault reaches its code. By default the step fails.
+    const WAITS_WHEN_OUT_OF_RETRIES: bool = false;
 
     /// The argument of the workflow.
     type Input: Wire;

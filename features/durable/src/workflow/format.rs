@@ -77,7 +77,7 @@ pub(crate) enum Entry {
         despite_cancel: bool,
     },
     /// An attempt has failed, and another will follow. Units without an amount in `spent` count in
-    /// full.
+    /// full. If `retry_at` is the latest possible time, the step waits for an operator.
     Failed {
         step: u32,
         error: String,
@@ -152,6 +152,17 @@ pub(crate) enum Entry {
         value: ByteBuf,
     },
     Funded(Funds),
+    /// An operator has taken back the end, and the cancellation of a child.
+    Retried(Retried),
+}
+
+/// What a retry takes back.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Retried {
+    /// The number of an entry. The steps that were reached from there on are forgotten.
+    pub(crate) since: u64,
+    /// Those steps, and the earlier ones that lose their results.
+    pub(crate) steps: Vec<u32>,
 }
 
 impl Entry {
@@ -175,7 +186,8 @@ impl Entry {
             | Self::Cancelled
             | Self::Ended { .. }
             | Self::Published { .. }
-            | Self::Funded(_) => None,
+            | Self::Funded(_)
+            | Self::Retried(_) => None,
         }
     }
 
@@ -359,6 +371,10 @@ pub(crate) enum Command {
         ticket: String,
     },
     Fund(Funds),
+    /// Continues a workflow that has failed or is out of retries. A child that cannot tells its parent of its end again.
+    Retry {
+        parent: Option<(Name, u32)>,
+    },
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_bytes::ByteBuf;
 
+pub(super) use self::resumption::unjoined;
 use super::format::{
     Amounts, Carried, Command, Entry, Funds, Operation, Signal, Site, Start, StepError, StepResult,
     is_unknown,
@@ -30,12 +31,16 @@ pub(crate) struct History {
     /// The seeds of random values, by the step that follows them.
     pub(crate) seeds: BTreeMap<u32, String>,
     pub(crate) warnings: Vec<String>,
+    /// The number of the entry of each warning.
+    warned_with: Vec<u64>,
     pub(crate) published: Published,
     /// The number of entries.
     length: u64,
     /// What is spent or reserved.
     pub(crate) used: Amounts,
     pub(crate) cancelled: bool,
+    /// The number of the entry that says so.
+    cancelled_with: u64,
     /// What the code can react to, in the order of the journal.
     pub(crate) events: Vec<Event>,
     pub(crate) end: Option<(StepResult, Millis)>,
@@ -107,6 +112,10 @@ pub(crate) struct Progress {
     pub(crate) chosen: Option<u32>,
     /// The share of this step in what is spent or reserved.
     pub(crate) used: Amounts,
+    /// What its latest attempt has reserved, if that was the start of a child.
+    reserved: Amounts,
+    /// Whether an operator has taken back its error.
+    pub(crate) is_retried: bool,
     settled: bool,
 }
 
@@ -114,6 +123,11 @@ impl Progress {
     /// Whether it may have had its effect, and has no result yet.
     pub(crate) fn is_under_way(&self) -> bool {
         self.result.is_none() && (self.open.is_some() || self.may_have_run)
+    }
+
+    /// Whether its retries are spent, and it waits for an operator.
+    pub(crate) fn is_held(&self) -> bool {
+        self.result.is_none() && matches!(self.retry, Some((_, Millis::MAX)))
     }
 
     /// Whether it has ended with an error other than a cancellation.
@@ -156,7 +170,10 @@ impl History {
                 self.signals.push((Arrival { entry: self.length, at: signal.at }, signal));
             }
             Entry::Patched { name, step } => match Note::parse(&name) {
-                Some(Note::Warning(text)) => self.warnings.push(text.to_owned()),
+                Some(Note::Warning(text)) => {
+                    self.warnings.push(text.to_owned());
+                    self.warned_with.push(self.length);
+                }
                 Some(Note::Seed(seed)) => drop(self.seeds.insert(step, seed.to_owned())),
                 Some(Note::Deadline(at)) => self.steps.get_mut(&step)?.deadline = Some(at),
                 Some(Note::Arguments(text)) => {
@@ -173,7 +190,7 @@ impl History {
                 }
             }
             Entry::Cancelled => {
-                self.cancelled = true;
+                (self.cancelled, self.cancelled_with) = (true, self.length);
                 self.events.push(Event::Cancelled);
             }
             Entry::Ended { result, at } => self.end = Some((result, at)),
@@ -186,6 +203,7 @@ impl History {
             Entry::Admitted { step } => self.places.get_mut(&step)?.is_admitted = true,
             Entry::Dequeued { step } => return self.places.remove(&step),
             Entry::Settled { output: None, .. } if self.end.is_some() => self.resume(),
+            Entry::Retried(retried) => self.retry(&retried),
             entry @ Entry::Attempted { .. } => self.apply_to_step(entry),
             entry => return self.end_attempt(entry),
         }
@@ -216,7 +234,7 @@ impl History {
         match command {
             Command::Start(start) => self.start.is_none().then_some(Entry::Started(start)),
             Command::Settle { step, attempt, output: None } if self.end.is_some() => {
-                (self.failed_step() == Ok((step, attempt)))
+                (self.failed_step() == Some((step, attempt)))
                     .then_some(Entry::Settled { step, output: None })
             }
             _ if self.start.is_none() || !self.may_go_on() => None,
@@ -224,6 +242,7 @@ impl History {
             Command::Signal(signal) => {
                 (!self.has_seen(&signal)).then_some(Entry::Signalled(signal))
             }
+            Command::Retry { .. } => self.retried().ok().map(Entry::Retried),
             _ if self.end.is_some() => None,
             Command::Cancel => (!self.cancelled).then_some(Entry::Cancelled),
             Command::ChildEnded { step, child, result, spent, at, exception } => {
@@ -402,6 +421,9 @@ impl History {
             Entry::Attempted { reserved, child, despite_cancel, .. } => {
                 progress.attempts += 1;
                 progress.despite_cancel = despite_cancel;
+                if child.is_some() {
+                    progress.reserved.clone_from(&reserved);
+                }
                 (progress.open, progress.child, progress.retry) = (Some(reserved), child, None);
             }
             Entry::Failed { error, retry_at, .. } => {
@@ -412,6 +434,9 @@ impl History {
             Entry::Interrupted { .. } => {
                 progress.interruptions += 1;
                 progress.may_have_run = true;
+            }
+            Entry::Settled { output: None, .. } if progress.is_held() => {
+                (progress.failures, progress.retry) = (0, None);
             }
             Entry::Settled { output, .. } => {
                 (progress.interruptions, progress.settled) = (0, output.is_some());

@@ -8,13 +8,22 @@ use super::driver::Workflows;
 use super::execution::Execution;
 use super::flow::{Flow, Workflow};
 use super::format::StepError;
+use super::history::unjoined;
 use crate::codec::{decode, encode_result, readable};
 use crate::error::{catch_panic, storable};
 use crate::host::{Host, host};
 
 pub(crate) fn host_workflow<W: Workflow>() -> Arc<dyn Host> {
     let code = Box::new(|execution| Box::pin(run_code::<W>(execution)) as _);
-    host(W::KIND, Workflows { code, keep: W::KEEP, is_strict: W::STRICT })
+    host(
+        W::KIND,
+        Workflows {
+            code,
+            keep: W::KEEP,
+            is_strict: W::STRICT,
+            waits_for_operator: W::WAITS_WHEN_OUT_OF_RETRIES,
+        },
+    )
 }
 
 /// Runs the code of a workflow from the top, and records how it ends.
@@ -47,8 +56,7 @@ fn warn_of_unjoined(flow: &Flow) {
             (Some(_), Some(Err(error))) if error != StepError::Cancelled => "has failed",
             _ => continue,
         };
-        flow.execution
-            .warn(&format!("the child of step {step} {ending}, but the code has not joined it"));
+        flow.execution.warn(&unjoined(*step, ending));
     }
 }
 

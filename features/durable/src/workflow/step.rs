@@ -24,6 +24,7 @@ use super::step_run::{Report, StepRun};
 use crate::error::{JournalError, catch_panic, storable};
 use crate::limits::{INTERRUPTIONS_MAX, LARGE_RESULTS_BYTES_MAX, RETRIES_DEFAULT, WRITE_INTERVAL};
 use crate::status::{Condition, Status};
+use crate::time::Millis;
 
 /// An attempt's fault, or its output, which may have failed to encode.
 pub(super) type Attempt<'a> = BoxFuture<'a, Result<Result<ByteBuf, JournalError>, Fault>>;
@@ -188,6 +189,13 @@ impl Step<'_> {
         }
         if let Some((error, retry_at)) = &progress.retry {
             let reason = format!("{site}, attempt {}: {error}", progress.attempts);
+            if progress.is_held() && !self.is_cancelled(&execution.state().history) {
+                execution.state().must_be_settled |= options.despite_cancel;
+                let remedy = "correct the cause, then use `mobula flows retry`; or give it up with `mobula flows cancel`";
+                return execution
+                    .await_other_code(format!("out of retries: step {step}, {reason}\n{remedy}"))
+                    .await;
+            }
             let wait = |_: &History| Condition::new(Status::Failing, &reason, Some(*retry_at));
             execution.wait(step, wait, |history| self.is_cancelled(history).then_some(())).await;
         }
@@ -253,18 +261,23 @@ impl Step<'_> {
             Ending::Fault(fault) => (fault, false),
             Ending::Unknown(fault) => (fault, true),
         };
-        if is_unknown && options.once {
+        // Only Python has exceptions. Its `Fatal` states that there was no effect, whatever its words are.
+        let is_refusal = fault.is_permanent() && exception.is_some();
+        if is_unknown && options.once && !is_refusal {
             // The attempt stays open.
             return self.stay_in_doubt(progress.attempts, Some(&fault.to_string())).await;
         }
         let may_retry = !options.once
             && !fault.is_permanent()
             && progress.failures < options.retries.unwrap_or(RETRIES_DEFAULT);
+        let is_held = !fault.is_permanent() && execution.state().waits_for_operator;
         let error = describe(&fault, is_unknown, progress.may_have_run && !may_retry);
         execution.state().record(if may_retry {
             let retry_at =
                 execution.runtime.clock.after(options.pause(progress.failures).max(retry_after));
             Entry::Failed { step, error, spent, retry_at }
+        } else if is_held {
+            Entry::Failed { step, error, spent, retry_at: Millis::MAX }
         } else {
             Entry::Finished { step, result: Err(StepError::Failed(error)), spent, at, exception }
         });

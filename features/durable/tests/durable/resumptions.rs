@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::Fault;
-use mobula_durable::{Durable, DurableBuilder, DurableNode, Status, StepRun, WorkflowError};
+use mobula_durable::{
+    Durable, DurableBuilder, DurableNode, Flow, Status, StepRun, Workflow, WorkflowError,
+};
 use mobula_node::{Member, Standing};
 use parking_lot::Mutex;
 
@@ -61,6 +63,70 @@ async fn a_failure_that_has_been_compensated_stays() {
     in_time(node.workflow::<Shipping>("1").start(1).await.unwrap().result()).await.unwrap_err();
     let refusal = database.journal().await.retry("test.shipping/1", "1").await.unwrap_err();
     assert!(refusal.to_string().contains("it has gone on to further steps"), "{refusal}");
+}
+
+workflow!(Parcel = "test.parcel/1", |flow, failures| {
+    flow.once().step("label", |run| attempt(run, "label", 0)).await?;
+    let flow = flow.retries(0).reserve("cents", 40);
+    Ok(flow.step("ship", |run| attempt(run, "ship", failures as usize)).await?)
+});
+
+workflow!(Order = "test.order/1", |flow, _unused| {
+    let parcel = flow.reserve("cents", 100).spawn::<Parcel>(1).await?;
+    let sum = flow.spawn::<Sum>(10).await?;
+    flow.step("bill", |run| attempt(run, "bill", 0)).await?;
+    Ok(flow.join(&parcel).await? + flow.join(&sum).await?)
+});
+
+#[tokio::test]
+async fn a_parent_continues_with_its_failed_child_and_with_the_one_that_it_has_cancelled() {
+    let (database, attempts) = (Database::sqlite(), Attempts::default());
+    let kinds = |it: Durable| it.workflow::<Order>().workflow::<Parcel>().workflow::<Sum>();
+    let node = database.quick_node(|it| kinds(it).state(attempts.clone())).await;
+    let order = node.workflow::<Order>("1").budget("cents", 100).start(0).await.unwrap();
+    in_time(order.result()).await.unwrap_err();
+    let journal = database.journal().await;
+    let actors = journal.overview(10).await.unwrap().actors;
+    let id_of = |kind| &actors.iter().find(|it| it.kind == kind).unwrap().id;
+    let refusal = journal.retry("test.parcel/1", id_of("test.parcel/1")).await.unwrap_err();
+    assert!(refusal.to_string().contains("only with its parent \"1\""), "{refusal}");
+
+    journal.retry("test.order/1", "1").await.unwrap();
+    let sum = node.workflow::<Sum>(id_of("test.sum/1"));
+    eventually(async || sum.signal("add", 5).await.is_ok()).await;
+    assert_eq!(in_time(order.result()).await, Ok(2 + 15));
+    assert_eq!(journal.report("test.order/1", "1").await.unwrap().used["cents"], 80);
+    let mut attempts = attempts.lock().clone();
+    attempts.sort();
+    let names = Vec::from_iter(attempts.iter().map(|(name, _)| *name));
+    assert_eq!((&names[..], &attempts[2]), (&["bill", "label", "ship", "ship"][..], &attempts[3]));
+}
+
+struct Patient;
+
+impl Workflow for Patient {
+    const KIND: &'static str = "test.patient/1";
+    const WAITS_WHEN_OUT_OF_RETRIES: bool = true;
+    type Input = u64;
+    type Output = u64;
+
+    async fn run(flow: &mut Flow, _: u64) -> Result<u64, Fault> {
+        let pause = Duration::from_millis(1);
+        Ok(flow.retries(1).pauses(pause, pause).step("ship", |run| attempt(run, "ship", 3)).await?)
+    }
+}
+
+#[tokio::test]
+async fn a_step_that_is_out_of_retries_can_wait_for_the_operator() {
+    let database = Database::sqlite();
+    let node = database.quick_node(|it| it.workflow::<Patient>().state(Attempts::default())).await;
+    let patient = node.workflow::<Patient>("1").start(0).await.unwrap();
+    let stuck = in_time(patient.result()).await.unwrap_err().to_string();
+    assert!(stuck.contains("stuck: out of retries: step 1"), "{stuck}");
+    let journal = database.journal().await;
+    journal.retry("test.patient/1", "1").await.unwrap();
+    listed(&journal, Status::Completed).await;
+    assert_eq!(patient.result().await, Ok(4));
 }
 
 workflow!(Costly = "test.costly/1", |flow, n| {

@@ -2,13 +2,15 @@
 
 use std::ops::ControlFlow;
 
+use mobula_actors::Fault;
+
 use super::{IDLE_CHECK_INTERVAL, WorkflowDriver};
 use crate::codec::{Name, encode_unbounded};
 use crate::journal::Outgoing;
 use crate::limits::{BATCH_MESSAGES_MAX, GROUP_BYTES};
 use crate::queue::LineMsg;
 use crate::run::{Halt, Stored};
-use crate::workflow::format::{Command, GIVES_UP_DOUBT, Start};
+use crate::workflow::format::{Command, Entry, GIVES_UP_DOUBT, Start, StepError};
 use crate::workflow::protocol::WorkflowError;
 use crate::workflow::settlement::Proposal;
 
@@ -74,6 +76,14 @@ impl WorkflowDriver<'_> {
             Command::Settle { .. } | Command::Cancel if self.execution.state().stuck.is_some() => {
                 self.has_messages = false;
             }
+            // Neither does code that has ended.
+            Command::Retry { .. } if self.has_begun && self.has_stopped() => {
+                self.has_messages = false
+            }
+            Command::Retry { parent } => {
+                self.run.consume(message);
+                self.retry(parent.clone());
+            }
             // A crash test knows the output that the step has really had.
             Command::Settle { step, attempt, output: Some(output) }
                 if self.execution.state().history.in_doubt() == Some((*step, *attempt))
@@ -109,6 +119,39 @@ impl WorkflowDriver<'_> {
             }
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    fn has_stopped(&self) -> bool {
+        let state = self.execution.state();
+        state.stuck.is_some() || state.history.end.is_some()
+    }
+
+    /// Continues this workflow and its children. A parent that asks for that waits for its end again.
+    fn retry(&mut self, parent: Option<(Name, u32)>) {
+        let had_ended = self.execution.state().history.end.is_some();
+        self.apply(Command::Retry { parent: None });
+        let (me, mut state) = (&self.run.name, self.execution.state());
+        if state.history.start.is_none() || state.history.end.is_some() {
+            let gone = StepError::Failed(Fault::unknown("the child was erased").to_string());
+            let now = self.run.runtime.clock.now();
+            let (result, at) = state.history.end.clone().unwrap_or((Err(gone), now));
+            if let Some(parent) = parent {
+                state.tell_parent(me, parent, result, at, None);
+            }
+            return;
+        }
+        for step in state.history.held_steps() {
+            state.record(Entry::Settled { step, output: None });
+        }
+        // Otherwise the end of a child may be on its way here, and that child must not go on.
+        if !had_ended {
+            return;
+        }
+        for step in Vec::from_iter(state.history.steps.keys().copied()) {
+            if let Some(child) = state.history.running_child(step) {
+                state.outgoing.push((child, Command::Retry { parent: Some((me.clone(), step)) }));
+            }
+        }
     }
 
     /// Lets the code receive the signals that have been applied, since the result of a child would overtake them.

@@ -13,11 +13,12 @@ use super::protocol::{AttemptOutcome, Attempted, Invocation};
 use super::workers::Worker;
 use crate::IdempotencyKey;
 use crate::codec::Name;
+use crate::entity::answers;
 use crate::entity::client::read_answer;
 use crate::entity::input::EntityError;
 use crate::error::JournalError;
 use crate::time::duration;
-use crate::workflow::step::Attempt;
+use crate::workflow::step::{Attempt, Step};
 use crate::workflow::step_run::StepRun;
 
 pub(super) fn attempt(worker: &Worker, step: u32, run: StepRun) -> Attempt<'_> {
@@ -77,6 +78,7 @@ pub(super) fn settle(
 
 /// The entity handles all attempts as one request, even if a replay encodes its arguments otherwise.
 pub(super) fn call<'a>(
+    step: &'a Step<'_>,
     worker: &'a Worker,
     entity: &'a Name,
     invocation: &'a Invocation,
@@ -86,8 +88,19 @@ pub(super) fn call<'a>(
         let key = IdempotencyKey::from(run.key()).for_content(&invocation.method);
         let request = request_for(invocation.clone(), Some(key));
         let request = request.map_err(|error| Fault::permanent(error.to_string()))?.of_step();
-        let answer = worker.ask(&run, entity, &request).await?;
-        match answer.and_then(|answer| read_answer::<MethodAnswer>(&answer)) {
+        let read = |answer: ByteBuf| read_answer::<MethodAnswer>(&answer);
+        let mut answer = worker.ask(&run, entity, &request).await?.and_then(read);
+        let execution = step.execution;
+        // A refusal has had no effect, and may date from before the operator's retry.
+        if matches!(answer, Ok(Err(_)))
+            && execution.state().history.progress(step.number).is_retried
+        {
+            execution.state().statements.push(answers::forget(entity, run.key()));
+            let commits = execution.state().commits;
+            execution.until(|state| (state.commits > commits).then_some(())).await;
+            answer = worker.ask(&run, entity, &request).await?.and_then(read);
+        }
+        match answer {
             Ok(Ok(output)) => Ok(Ok(output)),
             Ok(Err(refusal)) => {
                 let (text, exception) = split_refusal(&refusal);

@@ -59,10 +59,11 @@ pub(crate) fn add_hosts(mut durable: Durable, declared: &[Declared], source: Sou
 
 fn host_of(declared: &Declared, workers: Arc<Workers>) -> Arc<dyn Host> {
     match declared {
-        Declared::Workflow { kind, keep_ms, is_strict } => {
+        Declared::Workflow { kind, keep_ms, is_strict, waits_for_operator } => {
             let code = Box::new(move |it| Box::pin(run_code(it, workers.clone())) as _);
             let keep = Duration::from_millis(*keep_ms);
-            host(kind, Workflows { code, keep, is_strict: *is_strict })
+            let (is_strict, waits_for_operator) = (*is_strict, *waits_for_operator);
+            host(kind, Workflows { code, keep, is_strict, waits_for_operator })
         }
         Declared::Entity { kind } => {
             host(kind, Entities::<ForeignEntity>::checked_by(entities::verify))
@@ -107,6 +108,7 @@ async fn run_code(execution: Arc<Execution>, workers: Arc<Workers>) {
 fn prepare_replay(execution: &Execution) {
     let mut state = execution.state();
     state.waits.clear();
+    state.unwinding.clear();
     state.dependent_children.clear();
     state.new_patches.clear();
     state.known_patches.clear();

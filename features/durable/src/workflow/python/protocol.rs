@@ -88,8 +88,16 @@ pub(crate) struct Description {
 /// A kind that the process has code for.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Declared {
-    Workflow { kind: String, keep_ms: u64, is_strict: bool },
-    Entity { kind: String },
+    Workflow {
+        kind: String,
+        keep_ms: u64,
+        is_strict: bool,
+        #[serde(default)]
+        waits_for_operator: bool,
+    },
+    Entity {
+        kind: String,
+    },
 }
 
 #[derive(Clone, Serialize, Deserialize)]

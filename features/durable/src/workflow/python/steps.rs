@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::{AbortHandle, Abortable, BoxFuture, OptionFuture};
@@ -24,6 +25,9 @@ use crate::time::Millis;
 use crate::workflow::execution::{Execution, State};
 use crate::workflow::format::StepError;
 use crate::workflow::step::Step;
+
+/// How long new steps wait for a failure that is on its way through the tasks of the code.
+const UNWINDING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What has to happen before the steps may advance further.
 pub(super) enum Due {
@@ -80,6 +84,9 @@ impl<'a> OpenSteps<'a> {
                 Action::Child { .. } | Action::Retired => true,
                 Action::Sleep { .. } | Action::Signal { .. } | Action::Now => false,
             };
+            if has_body && step.options.despite_cancel {
+                execution.state().unwinding.insert(number);
+            }
             let is_withdrawn = reports.then(Arc::default);
             step.options.is_withdrawn.clone_from(&is_withdrawn);
             let queue = step.options.queue.as_ref().map(|queue| queue.name.clone());
@@ -109,7 +116,10 @@ impl<'a> OpenSteps<'a> {
             let Some(open) = self.open.get(&step) else { continue };
             match open.is_withdrawn.as_ref().filter(|_| progress.is_under_way()) {
                 Some(is_withdrawn) if is_withdrawn.swap(true, Ordering::Relaxed) => {}
-                Some(_) => self.execution.state().cancel_children(&[step]),
+                Some(_) => {
+                    self.execution.state().unwinding.insert(step);
+                    self.execution.state().cancel_children(&[step]);
+                }
                 None => {
                     self.close(step);
                     if progress.result.is_none() {
@@ -186,8 +196,9 @@ impl<'a> OpenSteps<'a> {
                 lane.steps -= 1;
             }
         }
-        if self.waits.close(step) {
-            // Another wait may be next now.
+        let has_unwound = self.execution.state().unwinding.remove(&step);
+        if self.waits.close(step) || has_unwound {
+            // Another step may be next now.
             self.execution.changed.notify_waiters();
         }
         let State { waits, open_steps, .. } = &mut *self.execution.state();
@@ -229,13 +240,17 @@ impl<'a> OpenSteps<'a> {
         let waits = self.waits.clone();
         Box::pin(async move {
             let step = Step { execution, number, site: &site, options: &options };
+            let has_effect = action.has_body() || matches!(action, Action::Child { .. });
+            if has_effect && !options.despite_cancel && !execution.state().unwinding.is_empty() {
+                Box::pin(await_unwinding(execution, number)).await;
+            }
             let _slot = OptionFuture::from(slots.map(Semaphore::acquire_owned)).await;
             let check = |output| settle(worker, number, output);
             match action {
                 Action::Run => drop(step.run(&|run| attempt(worker, number, run), &check).await),
                 Action::Call { kind, key, invocation } => {
                     let entity = Name { kind, name: key };
-                    let body = |run| call(worker, &entity, &invocation, run);
+                    let body = |run| call(&step, worker, &entity, &invocation, run);
                     drop(step.call_entity(&entity, &body, &check).await);
                 }
                 Action::Sleep { .. } | Action::Signal { .. } => {
@@ -254,5 +269,16 @@ impl<'a> OpenSteps<'a> {
             }
             number
         })
+    }
+}
+
+/// A failure ends the workflow only after the steps that it has cancelled have ended. If other tasks began further
+/// steps meanwhile, the workflow could not be retried (DRS-1).
+async fn await_unwinding(execution: &Execution, step: u32) {
+    if execution.state().history.follows_failure(step) {
+        let has_unwound = |state: &mut State| state.unwinding.is_empty() || state.history.cancelled;
+        let unwound = execution.until(|state| has_unwound(state).then_some(()));
+        // After that, the other tasks matter more than a retry.
+        let _ = tokio::time::timeout(UNWINDING_TIMEOUT, unwound).await;
     }
 }
