@@ -47,8 +47,8 @@ class AttemptCheckpointer(Checkpointer):
         self.gone: list[Part] = []
         #: Is told the id of each task whose outcome is about to be stored.
         self.on_outcome: Callable[[str], None] = lambda task: None
-        #: Is shown each loop of LangGraph before it begins.
-        self.on_loop: Callable[[Any], object] = lambda loop: None
+        #: Is shown each loop of LangGraph before it begins, and whether that goes on from its checkpoint.
+        self.on_loop: Callable[[Any, bool], object] = lambda loop, is_resumed: None
 
     async def repeat_texts(self, thread: str) -> None:
         """Streams the text of the tasks that earlier attempts have finished."""
@@ -83,10 +83,10 @@ class AttemptCheckpointer(Checkpointer):
         """
         if not hasattr(caller, "specs"):
             return saved
-        self.on_loop(caller)
+        is_resumed = not (saved and caller.is_nested) or _is_of_call(saved, caller.config["configurable"])
+        self.on_loop(caller, is_resumed)
         if saved is None:
             return None
-        is_resumed = not caller.is_nested or _is_of_call(saved, caller.config["configurable"])
         if not is_resumed:
             # The outer graph is resumed in every step, and LangGraph takes that to hold for its subgraphs.
             caller.config["configurable"].pop(CONFIG_KEY_RESUMING, None)

@@ -31,26 +31,31 @@ def changed_in(holder: Mapping[str, Any], invocation: int, values: GraphValues) 
 class Changes:
     """Joins a loop of LangGraph. A checkpointer is called too late, when reducers may have changed values."""
 
-    def __init__(self, loop: Any, invocation: int, values: GraphValues, warnings: set[str]) -> None:
+    def __init__(
+        self, invocation: int, values: GraphValues, warnings: set[str], loop: Any, is_resumed: bool
+    ) -> None:
         self.loop, self.invocation, self.values, self.warnings = loop, invocation, values, warnings
         #: The version at which each channel was changed, and what the channels held before the superstep.
         self.changed: dict[str, Any] = {}
-        self.before: dict[str, Any] | None = None
-        loop.tick, loop.after_tick = self.tick, self.after_tick
+        self.before: dict[str, Any] = {}
+        self.is_resumed = is_resumed
+        loop._first, loop.tick, loop.after_tick = self.first, self.tick, self.after_tick
         loop.put_writes, loop._put_checkpoint = self.put_writes, self.put_checkpoint
 
+    def first(self, **options: Any) -> Any:
+        """Makes the stored changes again."""
+        loop, writes = self.loop, self.loop.checkpoint_pending_writes
+        holder = {**loop.checkpoint_metadata, **{channel: value for _, channel, value in writes}}
+        writes[:] = [it for it in writes if it[1] != CHANGED]
+        for name, value in changed_in(holder, self.invocation, self.values).items():
+            if self.is_resumed and name in loop.channels:
+                setattr(loop.channels[name], _slot_of(loop.channels[name]), value)
+                self.changed[name] = loop.checkpoint["channel_versions"].get(name)
+        return type(loop)._first(loop, **options)
+
     def tick(self) -> Any:
-        loop = self.loop
-        if self.before is None:
-            writes = loop.checkpoint_pending_writes
-            holder = {**loop.checkpoint_metadata, **{channel: value for _, channel, value in writes}}
-            writes[:] = [it for it in writes if it[1] != CHANGED]
-            for name, value in changed_in(holder, self.invocation, self.values).items():
-                if name in loop.channels:
-                    setattr(loop.channels[name], _slot_of(loop.channels[name]), value)
-                    self.changed[name] = loop.checkpoint["channel_versions"].get(name)
         self.before = self._contents()
-        return type(loop).tick(loop)
+        return type(self.loop).tick(self.loop)
 
     def put_writes(self, task: str, writes: Any, **options: Any) -> None:
         channels = {channel for channel, _ in writes}
@@ -76,7 +81,7 @@ class Changes:
 
     def _find(self) -> bool:
         """Notes the channels that have changed in this superstep, and returns whether there are any."""
-        found = {name: it for name, it in self._contents().items() if it != (self.before or {}).get(name)}
+        found = {name: it for name, it in self._contents().items() if it != self.before.get(name)}
         for name, content in found.items():
             self.changed[name] = self.loop.checkpoint["channel_versions"].get(name)
             if content is None or len(self.loop.tasks) > 1:

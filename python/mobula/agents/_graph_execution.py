@@ -170,7 +170,7 @@ class GraphRun:
     async def _advance(self, guard: Guard, checkpoint: int, state: Any, answers: dict[str, Any]) -> Stop:
         graph, saver = copy(self.graph), guard.saver
         graph.checkpointer = saver
-        saver.on_loop = lambda loop: Changes(loop, self.invocation, saver.values, self.warnings)
+        saver.on_loop = partial(Changes, self.invocation, saver.values, self.warnings)
         graph.channels = {name: tracked(it, self.invocation) for name, it in graph.channels.items()}
         place = merge_configs(self.config, {"configurable": {"thread_id": self.thread}})
         saved, goal = (
