@@ -308,7 +308,7 @@ def _with_lost_outcomes_reported(cancel: Callable[..., bool]) -> Callable[..., b
         loop = gathering.get_loop()
         if isinstance(loop, Loop) and not gathering.done():
             loop.owner.cancellations.note_unheard(gathering._children)
-            vars(gathering).setdefault("reason", args[0] if args else options.get("msg"))
+            gathering.reason = getattr(gathering, "reason", args[0] if args else options.get("msg"))
         return cancel(gathering, *args, **options)
 
     return call
