@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Awaitable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
-from functools import wraps
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple, NoReturn, Protocol
 
 if TYPE_CHECKING:
@@ -315,12 +315,16 @@ def _with_lost_outcomes_reported(cancel: Callable[..., bool]) -> Callable[..., b
 
 
 def _with_dropped_task_noted(shield: Callable[..., Any]) -> Callable[..., Any]:
+    def note_end(inner: asyncio.Future[Any], outer: asyncio.Future[Any]) -> None:
+        if outer.cancelled():
+            _drop(inner, asyncio.CancelledError())
+
     @wraps(shield)
     def call(arg: Any, **options: Any) -> Any:
         if not is_in_workflow():
             return shield(arg, **options)
         outer = shield(inner := asyncio.ensure_future(arg), **options)
-        outer.add_done_callback(lambda _: outer.cancelled() and _drop(inner, asyncio.CancelledError()))
+        outer.add_done_callback(partial(note_end, inner))
         return outer
 
     return call
