@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from itertools import count
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Any, Optional, TypedDict
 
 import mobula
 from agents_model import switch_off_telemetry
@@ -214,8 +214,8 @@ async def undoing(flow: mobula.Flow, folder: str) -> None:
 
 
 @mobula.workflow("outage.order/1", keep=CENTURY)
-async def order(flow: mobula.Flow) -> int:
-    return await flow.step(Stock.at("kettle").reserve)
+async def order(flow: mobula.Flow, item: Optional[str] = None) -> int:
+    return await flow.step(Stock.at(item or "kettle").reserve)
 
 
 @mobula.workflow("outage.basket/1", keep=CENTURY)

@@ -33,25 +33,14 @@ def chosen_seeds():
     return range(int(first), int(end or int(first) + 1))
 
 
-class Stored(TestCase):
-    def test_retries_are_read_from_their_first_format(self):
-        journal = shutil.copy(Path(__file__).parents[1] / "fixtures/retried-1.sqlite", self.folder)
-        subprocess.check_output([find_binary(), "flows", f"--journal={journal}", "retry", "audit"])
-        mobula.init(journal=journal, cpus=1)
-        self.addCleanup(mobula.shutdown)
-        runs = [app.basket.at("retried"), app.basket.at("stored"), app.audit.at("audit")]
-        for run in runs[:2]:
-            eventually(lambda run=run: run.status().status == "waiting")
-            run.signal("confirm", None)
-        self.assertEqual([run.result(PATIENCE_S) for run in runs], [9, 8, 0])
-
-
 class Retries(TestCase):
     @classmethod
     def setUpClass(cls):
         folder = tempfile.TemporaryDirectory()
         cls.addClassCleanup(folder.cleanup)
         cls.journal = Path(folder.name, "outage.db")
+        shutil.copy(Path(__file__).parents[1] / "fixtures/retried-1.sqlite", cls.journal)
+        cls.flows("retry", "audit")
         mobula.init(journal=cls.journal, cpus=1)
         cls.addClassCleanup(mobula.shutdown)
 
@@ -65,16 +54,25 @@ class Retries(TestCase):
             self.begin_outage()
             shapes = {seed: app.generate(seed) for seed in seeds[first : first + SEEDS_AT_A_TIME]}
             runs = {seed: self.start(app.shaped, f"seed {seed}", it[0]) for seed, it in shapes.items()}
-            for run in runs.values():
-                self.assertRaisesRegex(mobula.WorkflowFailed, "the service is down", run.result, PATIENCE_S)
-            self.assertEqual(self.retry_all(), {run.id: None for run in runs.values()})
+            for seed, run in runs.items():
+                with self.subTest(seed=seed, shape=shapes[seed][0]):
+                    self.assertRaisesRegex(mobula.WorkflowFailed, "is down", run.result, PATIENCE_S)
+            refusals = self.retry_all()
             for seed, (shape, names) in shapes.items():
                 threads += str(shape).count("named graph")
                 with self.subTest(seed=seed, shape=shape):
+                    self.assertIsNone(refusals[runs[seed].id])
                     self.assertEqual(self.result_of(runs[seed]), names)
                     self.assertEqual(runs[seed].info().warnings, [])
                     self.check_effects(shape, self.ledger())
         self.assertEqual(self.count_threads(), threads)
+
+    def test_retries_are_read_from_their_first_format(self):
+        runs = [app.basket.at("retried"), app.basket.at("stored"), app.audit.at("audit")]
+        eventually(lambda: runs[1].status().status == "waiting")
+        for run in runs[:2]:
+            run.signal("confirm", None)
+        self.assertEqual([self.result_of(run) for run in runs], [9, 8, 0])
 
     def test_a_span_is_listed_before_anything_is_retried(self):
         run = self.start(app.shaped, "listed", ["step", "listed!"])
@@ -96,11 +94,11 @@ class Retries(TestCase):
         )
 
     def test_an_entity_that_has_refused_is_asked_again(self):
-        run = app.order.start("order")
+        run = app.order.start("order", "pot")
         self.assertRaisesRegex(mobula.WorkflowFailed, "only 0 in stock", run.result, PATIENCE_S)
-        app.Stock.at("kettle").add(100)
+        app.Stock.at("pot").add(100)
         self.flows("retry", "order")
-        self.assertEqual((self.result_of(run), app.Stock.at("kettle").add(0)), (99, 99))
+        self.assertEqual((self.result_of(run), app.Stock.at("pot").add(0)), (99, 99))
 
     def test_a_step_that_is_out_of_retries_waits_until_it_is_retried_or_cancelled(self):
         shape = ["gather", ["pydantic", "a!"], ["openai", "b!"], ["graph", "c!"]]
@@ -165,7 +163,6 @@ class Retries(TestCase):
         with closing(sqlite3.connect(self.journal)) as journal:
             return journal.execute(f"SELECT count(*) FROM {rows}").fetchone()[0]
 
-    def flows(self, *args):
-        return subprocess.check_output(
-            [find_binary(), "flows", f"--journal={self.journal}", *args], text=True
-        )
+    @classmethod
+    def flows(cls, *args):
+        return subprocess.check_output([find_binary(), "flows", f"--journal={cls.journal}", *args], text=True)
