@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Replaces the nodes of `mobula node` one at a time, from the previous release to the checkout and back.
 
-Meanwhile a declared service answers and follows its declaration, a detached actor keeps its large state,
-and scripts and the `mobula submit` of either release run tasks and jobs on each node. `mobula check` allows
-each deploy, but no rollback once a class has its keys in a journal. Run it with the Python of `target/venv`.
-All nodes listen on loopback.
+Meanwhile a declared service answers and follows its declaration, a declared actor keeps its state and a
+detached one its large state, and scripts and the `mobula submit` of either release run tasks and jobs on each
+node. `mobula check` allows each deploy, but no rollback once a class has its keys in a journal. Run it with
+the Python of `target/venv`. All nodes listen on loopback.
 """
 
 from __future__ import annotations
@@ -37,6 +37,19 @@ class Model:
     def deploy(self):
         return self.number
 """
+STOCK = """
+import mobula
+
+@mobula.actor
+class Stock:
+    def __init__(self):
+        self.count = 0
+
+    @mobula.stored
+    def add(self):
+        self.count += 1
+        return self.count
+"""
 COUNT = """
 import os, sys, mobula
 mobula.init(sys.argv[1], key="client.key", certificate="client.cert")
@@ -52,7 +65,7 @@ class Till:
         return self.count
 
 till = Till.remote() if sys.argv[2] == "1" else mobula.lookup("till")
-print(mobula.get(till.add.remote(), timeout=60))
+print(*mobula.get([till.add.remote(), mobula.lookup("Stock").add.remote()], timeout=60))
 """
 # The items are too large to travel in a message, so they stay on the node of their generator.
 GENERATE = """
@@ -104,6 +117,7 @@ class Cluster:
         self.nodes: list[Node] = []
         self.port, self.started, self.count = free_port(), 0, 0
         (self.folder / "model.py").write_text(MODEL)
+        (self.folder / "stock.py").write_text(STOCK)
         self.run(release, "keygen", "--cluster", "cluster.key")
         self.admit("client")
 
@@ -126,7 +140,7 @@ class Cluster:
         flags = [f"--key={name}.key", f"--certificate={name}.cert", f"--listen={address}", "--cpus=4"]
         flags += [f"--python={sys.executable}", *(f"--join={node.address}" for node in self.nodes)]
         flags += [f"--serve=model.py:Model --listen {self.port} --arg deploy={deploy}", "--drain-timeout=60"]
-        flags += more_flags
+        flags += ["--actor=stock.py:Stock", *more_flags]
         variables = {
             **release.variables(),
             "MOBULA_NAME": name,
@@ -169,7 +183,7 @@ class Cluster:
             self.count += 1
             words = ["-c", COUNT, self.nodes[-1].address, str(self.count)]
             count = self.run(release, *words, program=Path(sys.executable))
-            expect(f"the count in {release.name}", count, str(self.count))
+            expect(f"the counts in {release.name}", count, f"{self.count} {self.count}")
             items = self.run(release, "-c", GENERATE, self.nodes[-1].address, program=Path(sys.executable))
             expect(f"the items in {release.name}", items.splitlines(), ["[0, 1, 2]"] * len(self.nodes))
             for node in self.nodes:
@@ -215,7 +229,7 @@ def main() -> None:
             cluster.await_deploy(deploy)
             cluster.check([old, new])
             print(
-                f"ok: all nodes replaced by {release.name}; the service, the actor, tasks and jobs continue",
+                f"ok: all nodes replaced by {release.name}; the service, the actors, tasks and jobs continue",
                 flush=True,
             )
 
