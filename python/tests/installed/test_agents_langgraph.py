@@ -151,7 +151,8 @@ class WithJournal(TestCase):
     def test_a_refusal_of_the_provider_is_not_retried(self):
         self.assert_fails(self.start("refused"), "RuntimeError: refused")
         self.assertEqual(app.notes(self.folder), ["refused"])
-        self.assert_forgotten()
+        # An operator can still retry it.
+        self.assertIsNotNone(saver.get_tuple(place(app.notes(self.folder, 2)[0])))
 
     def test_the_recursion_limit_counts_across_steps(self):
         self.assert_fails(self.start("endless", config={"recursion_limit": 5}), "recursion_limit")
