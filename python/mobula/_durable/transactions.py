@@ -115,30 +115,37 @@ async def handle(kind: str, key: str, state: bytes | None, method: str, argument
 
 
 def verify(kind: str, state: bytes | None, calls: list[tuple[str, bytes]]) -> str | None:
-    """Says why the entity could not read this state, or begin one of these calls. No method runs."""
+    """Says why the entity could not read this state, or begin one of these calls. No method runs.
+
+    If they would only cause warnings, the answer begins with "warning: ".
+    """
     entity = apps.entities[kind]
+    doubts: list[str] = []
     try:
-        _instance(entity, state)
+        _instance(entity, state, doubts.append)
     except Exception as error:
         return str(error)
     for method, arguments in calls:
         try:
-            function, named = _call_of(entity, method, arguments)
+            function, named = _call_of(entity, method, arguments, doubts.append)
             signature_of(function).bind(None, **named)
         except Exception as error:
             return f"a stored message or timer calls `{method}`, but {error}"
-    return None
+    return f"warning: a stored value {'; '.join(dict.fromkeys(doubts))}" if doubts else None
 
 
 def _raised(error: BaseException) -> dict[str, Any]:
     return {"text": described(error), "exception": record_of(error)}
 
 
-def _call_of(entity: Entity[Any], method: str, arguments: bytes) -> tuple[Callable[..., Any], dict[str, Any]]:
+def _call_of(
+    entity: Entity[Any], method: str, arguments: bytes, warn: values.Warn | None = None
+) -> tuple[Callable[..., Any], dict[str, Any]]:
     if (function := entity.methods.get(method)) is None:
         raise LookupError(f"the code of this node has no method `{method}`")
+    decode = partial(values.decode_argument, warn=warn)
     named = {
-        name: _decoded(values.decode_argument, bytes(data), values.annotation_of(function, name), f"`{name}`")
+        name: _decoded(decode, bytes(data), values.annotation_of(function, name), f"`{name}`")
         for name, data in values.unpacked(arguments).items()
     }
     return function, named
@@ -171,10 +178,12 @@ def _decoded(decode: Callable[[bytes, Any], T], data: bytes, kind: Any, what: st
         raise SerializationError(f"{what} is {values.problem_of(error, kind)}") from None
 
 
-def _instance(entity: Entity[Any], stored: bytes | None) -> tuple[Any, Kept | None]:
+def _instance(
+    entity: Entity[Any], stored: bytes | None, warn: values.Warn | None = None
+) -> tuple[Any, Kept | None]:
     if stored is None:
         return values.default_state(entity.cls), None
-    return _decoded(values.decode_state, stored, entity.cls, "the stored state")
+    return _decoded(partial(values.decode_state, warn=warn), stored, entity.cls, "the stored state")
 
 
 def _new_state(entity: Entity[Any], stored: bytes | None, instance: Any, kept: Kept | None) -> bytes | None:

@@ -18,9 +18,11 @@ const SAMPLE: i64 = 500;
 const MESSAGES_MAX: i64 = 100;
 /// The number of entities that are read at a time.
 const CONCURRENCY: usize = 32;
+/// Begins a problem that code in Python would only log.
+const WARNING: &str = "warning: ";
 
-/// Returns a finding if the code of a kind could not continue one of its entities.
-pub(crate) async fn rehearse(runtime: &Runtime, host: &dyn Host) -> Result<Option<Finding>> {
+/// Returns a finding if the code of a kind could not continue one of its entities, and one if it would warn.
+pub(crate) async fn rehearse(runtime: &Runtime, host: &dyn Host) -> Result<Vec<Finding>> {
     let (kind, mut keys) = (host.kind(), BTreeSet::new());
     for query in samples(kind) {
         let names: Vec<_> =
@@ -30,15 +32,17 @@ pub(crate) async fn rehearse(runtime: &Runtime, host: &dyn Host) -> Result<Optio
     let checks =
         Vec::from_iter(keys.iter().map(|key| problem_of(runtime, host, Name::new(kind, key))));
     let results: Vec<_> = stream::iter(checks).buffered(CONCURRENCY).collect().await;
-    let problems = results.into_iter().filter_map(Result::transpose).collect::<Result<Vec<_>>>()?;
-    Ok(problems.first().map(|first| {
-        let text = format!(
-            "{} of {} that were read would fail, such as {first}",
-            problems.len(),
-            keys.len()
-        );
-        Finding::new(Effect::Refused, format!("entities of {kind}"), text)
-    }))
+    let problems = results.into_iter().collect::<Result<Vec<_>>>()?;
+    let problems = keys.iter().zip(problems).filter_map(|(key, problem)| Some((key, problem?)));
+    let (warned, failed): (Vec<_>, Vec<_>) = problems.partition(|(_, it)| it.starts_with(WARNING));
+    let groups = [(failed, Effect::Refused, "fail"), (warned, Effect::Changed, "be warned")];
+    let findings = groups.into_iter().filter_map(|(group, effect, outcome)| {
+        let ((key, problem), count, all) = (group.first()?, group.len(), keys.len());
+        let first = format!("{key:?}: {}", problem.trim_start_matches(WARNING));
+        let text = format!("{count} of {all} that were read would {outcome}, such as {first}");
+        Some(Finding::new(effect, format!("entities of {kind}"), text))
+    });
+    Ok(findings.collect())
 }
 
 fn samples(kind: &str) -> [Statement; 3] {
@@ -71,5 +75,5 @@ async fn problem_of(runtime: &Runtime, host: &dyn Host, name: Name) -> Result<Op
     }
     let blank = Records { runtime, name: &name, id: 0, sequence: 0 };
     let records = Records::find(runtime, &name).await.unwrap_or(blank);
-    Ok(host.verify(records, messages).await.map(|problem| format!("{:?}: {problem}", name.name)))
+    Ok(host.verify(records, messages).await)
 }

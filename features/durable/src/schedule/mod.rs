@@ -11,7 +11,7 @@ use mobula_node::{Node, WeakNode};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-pub(crate) use self::operating::planned_kinds;
+pub(crate) use self::operating::next_runs;
 pub(crate) use self::scheduler::{Change, Scheduler};
 use self::scheduler::{Plan, SchedulerMsg};
 use crate::codec::{Name, encode};

@@ -1,6 +1,7 @@
 //! What operators and checks do with schedules through the journal, whether or not a node runs.
 
 use super::scheduler::{Change, Scheduler, SchedulerMsg};
+use super::times;
 use crate::codec::{Name, encode_unbounded};
 use crate::context::Context;
 use crate::entity::state::State;
@@ -10,6 +11,7 @@ use crate::run::Records;
 use crate::runtime::{Runtime, SCHEDULE_KIND};
 use crate::store::sql;
 use crate::time::Clock;
+use crate::workflow::format::Start;
 
 impl Journal {
     /// Removes a [`Schedule`](super::Schedule). The workflows that it has started go on.
@@ -43,8 +45,8 @@ impl Journal {
     }
 }
 
-/// Returns the name of each schedule with the kind of workflow that it starts.
-pub(crate) async fn planned_kinds(runtime: &Runtime) -> Result<Vec<(String, String)>> {
+/// Returns the name of each schedule with the workflow that it starts next.
+pub(crate) async fn next_runs(runtime: &Runtime) -> Result<Vec<(String, Name, Start)>> {
     let names = sql!(
         "SELECT DISTINCT name FROM mobula_message WHERE kind = $1 AND timer <> '' ORDER BY name",
         SCHEDULE_KIND
@@ -52,8 +54,10 @@ pub(crate) async fn planned_kinds(runtime: &Runtime) -> Result<Vec<(String, Stri
     let names: Vec<_> = runtime.journal.select(names, |row| Ok(row.text(0)?.to_owned())).await?;
     let mut planned = Vec::new();
     for name in names {
-        let kind = load(runtime, &name).await.and_then(|it| it.kind().map(str::to_owned));
-        planned.extend(kind.map(|kind| (name, kind)));
+        if let Some(Scheduler { plan: Some(plan), due, .. }) = load(runtime, &name).await {
+            let workflow = Name::new(&plan.kind, &times::id(&name, due));
+            planned.push((name, workflow, Start::new(plan.input, plan.budget)));
+        }
     }
     Ok(planned)
 }

@@ -37,8 +37,8 @@ const STARTS_AT_A_TIME: usize = 8;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Scheduler {
-    plan: Option<Plan>,
-    due: Millis,
+    pub(super) plan: Option<Plan>,
+    pub(super) due: Millis,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_paused: bool,
     /// The ranges of past times that have yet to run. They belong to the times of this plan.

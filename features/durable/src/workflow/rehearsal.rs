@@ -28,8 +28,9 @@ const CONCURRENCY: usize = 32;
 
 impl Durable {
     /// Replays the open workflows of the journal against the code of these kinds, and returns a finding for each
-    /// that would be stuck or differ, and for each kind with open workflows or a schedule and no code. It also reads up to
-    /// 1,500 entities of each kind with their timers. No step or handler runs and nothing is written, so nodes may be using the journal. `mobula check` reports the same.
+    /// that would be stuck, differ or get a new warning, and for each kind with open workflows or a schedule and no code.
+    /// It also reads the input of each schedule, and up to 1,500 entities of each kind with their timers. No step or handler
+    /// runs and nothing is written, so nodes may be using the journal. `mobula check` reports the same.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -76,11 +77,21 @@ impl Durable {
         Ok(missing.chain(findings.into_iter().flatten()).chain(others?).collect())
     }
 
-    async fn rehearse_others(&self, runtime: &Runtime) -> Result<Vec<Finding>, JournalError> {
+    async fn rehearse_others(&self, runtime: &Arc<Runtime>) -> Result<Vec<Finding>, JournalError> {
         let mut findings = Vec::new();
         #[cfg(feature = "schedules")]
-        for (schedule, kind) in crate::schedule::planned_kinds(runtime).await? {
-            if !self.hosts.iter().any(|host| host.kind() == kind) {
+        for (schedule, workflow, start) in crate::schedule::next_runs(runtime).await? {
+            let kind = workflow.kind.clone();
+            let host = self.hosts.iter().find(|host| host.kind() == &*kind);
+            if let Some(code) = host.and_then(|host| host.workflows()) {
+                let mut history = History::default();
+                history.apply(super::format::Entry::Started(start));
+                // What its code does with that input may be different when its time has come.
+                let found = replay(code, runtime, workflow, history).await;
+                let found = found.filter(|(_, text)| text.contains(": its input "));
+                let subject = format!("the next run of the schedule {schedule:?}");
+                findings.extend(found.map(|(effect, text)| Finding::new(effect, subject, text)));
+            } else {
                 let text = format!(
                     "the new program has no code for those that the schedule {schedule:?} starts"
                 );
@@ -98,13 +109,13 @@ impl Durable {
 
 async fn rehearse(code: &Workflows, runtime: &Arc<Runtime>, workflow: Name) -> Option<Finding> {
     let subject = format!("workflow {:?} of {}", workflow.name, workflow.kind);
-    let text = match runtime.journal.history(&workflow).await {
+    let (effect, text) = match runtime.journal.history(&workflow).await {
         Ok((_, history)) => replay(code, runtime, workflow, history).await?,
         // It has ended and was deleted since the list was read.
         Err(JournalError::Invalid(_)) => return None,
-        Err(error) => format!("it cannot be read: {error}"),
+        Err(error) => (Effect::Refused, format!("it cannot be read: {error}")),
     };
-    Some(Finding::new(Effect::Refused, subject, text))
+    Some(Finding::new(effect, subject, text))
 }
 
 /// Runs the code as far as the history takes it, and says what has gone wrong.
@@ -113,7 +124,8 @@ async fn replay(
     runtime: &Arc<Runtime>,
     workflow: Name,
     history: History,
-) -> Option<String> {
+) -> Option<(Effect, String)> {
+    let known_warnings = history.warnings.len();
     let execution = Execution::new(runtime.clone(), workflow, history, code.is_strict);
     execution.state().is_rehearsal = true;
     let mut code = tokio::task::unconstrained(code.begin(&execution));
@@ -128,9 +140,13 @@ async fn replay(
     let mut differences = state.differences.iter().map(String::as_str);
     let difference = match stuck {
         // A check stops any code before it uses the network, whereas a node stops only a strict workflow.
-        Some(reason) if differences.any(|it| it == reason) => reason,
-        Some(reason) => return Some(format!("it would be stuck: {reason}")),
-        None => differences.find(|it| !state.history.warnings.iter().any(|known| known == it))?,
+        Some(reason) if differences.any(|it| it == reason) => Some(reason),
+        Some(reason) => return Some((Effect::Refused, format!("it would be stuck: {reason}"))),
+        None => differences.find(|it| !state.history.warnings.iter().any(|known| known == it)),
     };
-    Some(format!("it would differ: {difference}"))
+    if let Some(difference) = difference {
+        return Some((Effect::Refused, format!("it would differ: {difference}")));
+    }
+    let warnings = state.history.warnings.get(known_warnings..).filter(|it| !it.is_empty())?;
+    Some((Effect::Changed, format!("it would be warned: {}", warnings.join("; "))))
 }
