@@ -17,7 +17,7 @@ from pydantic_core import to_json
 
 from .._durable import values
 from .._durable.attempts import _current, current_step
-from .._durable.errors import Fatal, StepFailed, described
+from .._durable.errors import Fatal, StepFailed, denies_effect, described
 from .._durable.flow import Flow, current_flow
 from .._durable.providers import RETRIES
 from ._calls import InDoubt, as_result, current_graph_call
@@ -43,7 +43,7 @@ class ToolRun:
         #: The failure after which nobody knows whether that tool has had its effect.
         self.doubt: BaseException | None = None
         #: The `Fatal` with which the function of a tool has said that it has had no effect.
-        self.refusal: Fatal | None = None
+        self.refusal: BaseException | None = None
 
 
 current_tool: ContextVar[ToolRun | None] = ContextVar("mobula.tool", default=None)
@@ -95,7 +95,7 @@ def watching(tool: str, is_once: bool, is_answer: Callable[[BaseException], bool
     try:
         yield
     except BaseException as error:
-        if isinstance(error, Fatal):
+        if denies_effect(error):
             run.refusal = error
         # The step's own tool would repeat the one that has begun, if the model called it again.
         elif run.begun and not is_answer(error):
@@ -148,7 +148,7 @@ def _unprotected(tool: str, is_answer: Callable[[BaseException], bool]) -> Itera
         yield
     except BaseException as error:
         # Even within a step with `once`, the model reads of the failure and may ask again.
-        if not isinstance(error, Fatal) and not is_answer(error):
+        if not denies_effect(error) and not is_answer(error):
             run._warn(warning)
         raise
 
