@@ -61,6 +61,7 @@ mod quick {
 mod features {
     modules! {
         test_agents_langgraph test_agents_langgraph_effects test_agents_langgraph_provider
+        test_agents_langgraph_features
         test_agents_contexts test_agents_openai test_agents_pydantic test_asgi test_chat test_crash_test
         test_annotations test_attributes test_changed_classes test_generated_values
         test_combining test_dashboard test_dask test_data test_data_rows test_data_types test_declared
@@ -81,6 +82,7 @@ mod features {
         test_exact_sql test_poison test_workers
         test_workflow_changes test_workflow_crashes test_workflow_differences test_workflow_inbox
         test_workflow_programs test_workflow_replays test_workflow_values test_workflows
+        test_check_of_values test_reported_changes test_workflow_outcomes test_workflow_retries
     }
 }
 

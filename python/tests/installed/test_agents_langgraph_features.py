@@ -17,7 +17,7 @@ from mobula._runtime.driver import find_binary
 from support import PATIENCE_S, REPOSITORY, TestCase
 
 REFERENCE = REPOSITORY / "docs/reference/agents.md"
-# A crash at every point of every program takes minutes. `MOBULA_TEST_ALL_CRASHES=1` runs that.
+# A crash at every point of every program takes minutes. `MOBULA_TEST_FEATURES=all` runs that.
 CRASHED = {
     "changes of the state in place",
     "subgraphs with `checkpointer=True`",
@@ -50,7 +50,7 @@ class Features(unittest.TestCase):
                     with self.assertRaisesRegex((AssertionError, mobula.WorkflowFailed), program.refusal):
                         test.run(lambda run: run.result)
                 else:
-                    self.compare(name, name in CRASHED or os.environ.get("MOBULA_TEST_ALL_CRASHES"))
+                    self.compare(name, name in CRASHED or os.environ.get("MOBULA_TEST_FEATURES") == "all")
 
     def compare(self, name, crashes):
         outputs, effects = asyncio.run(app.plainly(name)), taken_effects()
