@@ -23,6 +23,10 @@ from ._graph_values import GraphValues
 ERROR, HANDLED = "__error__", "__error_source_node__"
 # This is a stored format: the key in a checkpoint's metadata for the task or workflow that runs its graph.
 CALLER = "__called_by__"
+SHARED_MEMORY = (
+    "several tasks of one superstep call the subgraph with `checkpointer=True` at {!r}, so a crash can add a "
+    "call to its memory twice: give each a subgraph of its own"
+)
 
 
 class AttemptCheckpointer(Checkpointer):
@@ -45,6 +49,8 @@ class AttemptCheckpointer(Checkpointer):
         self.latest: dict[str, set[Part]] = {}
         #: The parts that a checkpoint has and its graph lacks.
         self.gone: list[Part] = []
+        #: The first task that has called a subgraph, by its namespace and the superstep around it.
+        self.callers: dict[tuple[str, str], str] = {}
         #: Is told the id of each task whose outcome is about to be stored.
         self.on_outcome: Callable[[str], None] = lambda task: None
         #: Is shown each loop of LangGraph before it begins, and whether that goes on from its checkpoint.
@@ -85,6 +91,8 @@ class AttemptCheckpointer(Checkpointer):
             return saved
         is_resumed = not (saved and caller.is_nested) or _is_of_call(saved, caller.config["configurable"])
         self.on_loop(caller, is_resumed)
+        if caller.is_nested:
+            self._note_caller(caller)
         if saved is None:
             return None
         if not is_resumed:
@@ -134,6 +142,12 @@ class AttemptCheckpointer(Checkpointer):
 
     def _decoded(self, typed: Sequence[Any]) -> Any:
         return self.values.decode(typed)
+
+    def _note_caller(self, loop: Any) -> None:
+        call, namespace = loop.config["configurable"], namespace_of(loop.checkpoint_config)
+        superstep, task = repr(call.get("checkpoint_map")), call[CONFIG_KEY_TASK_ID]
+        if self.callers.setdefault((namespace, superstep), task) != task:
+            self.values.warnings.add(SHARED_MEMORY.format(namespace))
 
     def _note(self, namespace: str, used: set[Part]) -> None:
         self.latest[namespace] = used

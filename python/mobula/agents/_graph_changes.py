@@ -7,18 +7,23 @@ superstep. It has the checkpoint at which the invocation began, and the changed 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
 from langgraph.channels import Topic, UntrackedValue
 
+from .._durable.classes import SCALARS
 from ._graph_values import GraphValues
 
 CHANGED = "__changed_in_place__"
 NOT_KEPT = (
     "a node has changed the channel {!r} of its graph in place, beside other nodes or to a value that cannot "
     "be stored, so the change may be lost: return the new value"
+)
+MAY_BE_SHARED = (
+    "a node has changed the channel {!r} of its graph in place, and {!r} does not follow that if the two "
+    "share an object: return the new values"
 )
 
 
@@ -88,7 +93,16 @@ class Changes:
                 self.warnings.add(NOT_KEPT.format(name))
             if content is None:
                 del self.changed[name]
+            self.warnings.update(MAY_BE_SHARED.format(name, it) for it in self._overlapping(name))
         return bool(found)
+
+    def _overlapping(self, name: str) -> Iterator[str]:
+        """A checkpoint makes two objects of one that two channels share, and then only their bytes tell."""
+        stored = {other: it[1] for other, it in self.before.items() if it and len(it[1]) > 1}
+        for other in stored.keys() - {name} if name in stored else ():
+            is_scalar = type(getattr(self.loop.channels[other], "value", ())) in SCALARS
+            if not is_scalar and (stored[name] in stored[other] or stored[other] in stored[name]):
+                yield other
 
     def _contents(self) -> dict[str, Any]:
         """The bytes of each channel of the state, or None if it has none."""

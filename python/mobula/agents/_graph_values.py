@@ -37,7 +37,7 @@ class GraphValues(Forms):
     ) -> None:
         super().__init__(self._note_doubt)
         self._serde, self._on_unreadable = serde, on_unreadable
-        self._warnings = set() if warnings is None else warnings
+        self.warnings = set() if warnings is None else warnings
 
     def encode(self, value: Any, what: str) -> Typed:
         """Raises what LangGraph raises for a value that it cannot store at all."""
@@ -45,7 +45,7 @@ class GraphValues(Forms):
         try:
             return typed if is_plain(value) else (FORM, values.packed(self.form_of(value)))
         except Exception as error:
-            self._warnings.add(f"{what} changes when it is stored ({why_lost(error)}): {REMEDY}")
+            self.warnings.add(f"{what} changes when it is stored ({why_lost(error)}): {REMEDY}")
             return typed
 
     def decode(self, typed: Sequence[Any]) -> Any:
@@ -70,7 +70,7 @@ class GraphValues(Forms):
 
     def _note_doubt(self, doubt: str) -> None:
         """The log gets it too, since only a later superstep records the warnings."""
-        self._warnings.add(f"a value in the state of the graph {doubt}")
+        self.warnings.add(f"a value in the state of the graph {doubt}")
         values.report_doubts([doubt])
 
     def _by_framework(self, value: Any) -> list[Any]:

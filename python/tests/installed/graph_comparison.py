@@ -8,7 +8,7 @@ import mobula
 from graph_features import PAYMENT, PROGRAMS, chain, discount, effects, logged, saying, side_by_side, total
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import StateGraph
-from langgraph.types import Command
+from langgraph.types import Command, Send
 from mobula.agents.langgraph import once, run
 
 
@@ -54,6 +54,16 @@ async def in_workflow(flow: mobula.Flow, name: str) -> list[str]:
 async def changing_in_parallel(flow: mobula.Flow) -> list:
     graph = side_by_side(discount, saying("beside")).add_node(total).add_edge("n0", "total")
     return (await run(graph, {"prices": {"kettle": 30}}))["log"]
+
+
+@mobula.workflow("feature.shared/1")
+async def sharing(flow: mobula.Flow, is_shared: bool) -> None:
+    """Two channels have one object, and two tasks call one subgraph with memory."""
+    inner = chain(saying("inner")).compile(checkpointer=is_shared or None)
+    graph = chain(lambda state: {"log": [state["prices"] if is_shared else "a"]}, discount)
+    graph.add_node("call", lambda state: logged(len(inner.invoke({"log": []})["log"])))
+    graph.add_conditional_edges("n1", lambda state: [Send("call", state), Send("call", state)])
+    await run(graph, {"prices": {"kettle": 30}})
 
 
 @mobula.workflow("feature.unsteady/1")

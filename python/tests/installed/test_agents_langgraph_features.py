@@ -94,6 +94,12 @@ class OnANode(TestCase):
         self.assertEqual(run.result(PATIENCE_S), ["discount", "beside", 20])
         self.assertRegex("".join(run.info().warnings), "changed the channel 'prices' of its graph in place")
 
+    def test_what_a_checkpoint_cannot_share_causes_a_warning(self):
+        shared, apart = (app.sharing.start(f"sharing {it}", it) for it in (True, False))
+        shared.result(PATIENCE_S), apart.result(PATIENCE_S)
+        self.assertRegex("".join(shared.info().warnings), "'log' does not follow.*several tasks .* at 'call'")
+        self.assertEqual(list(apart.info().warnings), [])
+
     def test_a_retry_continues_a_graph_after_an_outage_and_repeats_no_effect(self):
         for thread in None, "retried":
             run = self.failed(f"outage in {thread}", thread)
