@@ -48,8 +48,11 @@ class Execution:
         seeds: Iterable[tuple[int, str]] = (),
         kind: str = "",
         forbids_network: bool = False,
+        is_child: bool = False,
     ) -> None:
         self.kind, self.options, self.forbids_network = kind, NO_OPTIONS, forbids_network
+        #: A retry of its parent can take back the cancellation of a child.
+        self.is_child = is_child
         self.id, self.loop = id, Loop(self)  # type: ignore[abstract]
         #: The titles of the steps in the history, and the number of steps that the code has reached.
         self.recorded, self.reached = recorded, 0
@@ -296,7 +299,9 @@ class Execution:
             if lost := lost_class(record):
                 reason = f"step {step.number} has raised {lost}, a class that the code no longer has"
                 self.differ(reason, "keep its old name, as `Old = New` does, and deploy")
-            future.set_exception(step_failure(fields["text"], step.name, fields["is_unknown"], record))
+            # A `once` step ends with an exception only if it has had no effect.
+            is_unknown = fields["is_unknown"] and not (step.options.once and record is not None)
+            future.set_exception(step_failure(fields["text"], step.name, is_unknown, record))
 
     def _decoded(self, step: Step, data: bytes) -> Any:
         def warn(text: str) -> None:

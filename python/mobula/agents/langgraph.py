@@ -174,7 +174,8 @@ async def _closing(
     try:
         yield
     except ends:
-        await last.step(_keep if mark(own_map) and own_map else close)
+        is_final = flow._execution.is_cancelled and not flow._execution.is_child
+        await last.step(_keep if not is_final and mark(own_map) and own_map else close)
         raise
     mark("")
     await last.step(close)

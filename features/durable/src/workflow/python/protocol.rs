@@ -111,6 +111,7 @@ pub(super) struct Begin {
     pub(super) seeds: Vec<(u32, String)>,
     /// Whether the code is stopped before it uses the network between steps.
     pub(super) forbids_network: bool,
+    pub(super) is_child: bool,
 }
 
 /// An event of the history, as the code gets it. `elapsed_ms` is its time since the first step.

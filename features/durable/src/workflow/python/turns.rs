@@ -66,6 +66,7 @@ impl<'a> Turns<'a> {
             seeds: history.seeds.clone().into_iter().collect(),
             patches: history.patches.keys().cloned().collect(),
             forbids_network: is_strict || *is_rehearsal,
+            is_child: history.parent().is_some(),
         };
         let (steps, abandoned) = (OpenSteps::new(execution, worker), HashSet::new());
         let (is_replaying, begin) = (!begin.recorded.is_empty(), Some(begin));
