@@ -163,6 +163,7 @@ class Execution:
                 place = f"{step.name!r} ({step.location})"
                 remedy = "await or cancel that first, and wait until its task has ended"
                 raise RuntimeError(f"it cannot continue as new while {place} runs: {remedy}")
+        self.cancellations.warn_of_unread_results()
         self.end = self.end or {"Continued": input}
         # Only unloading ends this wait.
         await self.loop.create_future()
