@@ -23,7 +23,7 @@ from langchain_core.runnables import ensure_config
 from langgraph.errors import GraphInterrupt
 
 from .._durable import apps
-from .._durable.errors import Fatal, denies_effect, described
+from .._durable.errors import denies_effect, described
 from .._errors import MobulaError
 from . import _checkpoint_store as store
 from ._calls import current_graph_call
