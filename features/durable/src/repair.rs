@@ -12,7 +12,7 @@ use crate::status::Status;
 use crate::store::{Statement, sql};
 use crate::time::Clock;
 use crate::workflow::format::{
-    Command, Entry, GIVES_UP_DOUBT, Operation, Signal, Start, StepError,
+    Command, Entry, GIVES_UP_DOUBT, ON_REQUEST, Operation, Signal, Start, StepError,
 };
 
 impl Journal {
@@ -275,9 +275,11 @@ impl Journal {
             )));
         }
         match command {
-            Command::Cancel if summary.status == Status::Stuck => {
+            Command::Cancel => {
+                let timer =
+                    if summary.status == Status::Stuck { GIVES_UP_DOUBT } else { ON_REQUEST };
                 let cancel = Outgoing::now(workflow, encode_unbounded(&command)?);
-                let cancel = Outgoing { timer: GIVES_UP_DOUBT.into(), ..cancel };
+                let cancel = Outgoing { timer: timer.into(), ..cancel };
                 self.intervene(vec![self.insert(&cancel)]).await.map(drop)
             }
             command => self.command(workflow, &command).await,

@@ -61,7 +61,7 @@ class Cancellations:
         #: The tasks that have got an outcome after their cancellation, and whether that was of a clean-up.
         self.late: dict[Task, bool] = {}
         #: The tasks that have ended with outcomes which the code must learn of.
-        self.ended: list[Task] = []
+        self.ended: dict[Task, list[Step]] = {}
 
     def waits_for_all(self) -> bool:
         """Whether this history follows PWC-1 in full."""
@@ -132,15 +132,19 @@ class Cancellations:
     def note_end(self, task: Task) -> None:
         """A task that only waits for others, as in `wait_for`, returns their outcomes as its own."""
         effects = task.returned_effects()
+        if task._result is None and task not in self.late:
+            # It has got these outputs and returns none, so it has passed them on in another way.
+            effects = [it for it in effects if not it.has_value]
         if isinstance(task.creator, Task):
             task.creator.inner_effects += effects
         if effects or isinstance(task._exception, StepFailed):
-            self.ended.append(task)
+            self.ended[task] = effects
 
     def warn_of_unread_results(self) -> None:
         """For the end of the workflow, when no code can ask for them any more (PWC-2)."""
         for task in [it for it in self.ended if not it.is_read()]:
-            self._warn_if_effect_is_returned(task)
+            for step in self.ended[task]:
+                self._warn_of(step)
             if isinstance(error := task._exception, StepFailed):
                 self.execution.warn(f'the step "{error.step}" has failed, but the code never learns of that')
 

@@ -152,7 +152,7 @@ class Execution:
         finally:
             self._abandon(step)
         if task is not None and step.reports_outcome():
-            task.effect = step
+            task.effect, step.has_value = step, output is not None
         return output
 
     async def continue_as_new(self, input: bytes) -> NoReturn:
@@ -302,7 +302,9 @@ class Execution:
                 self.differ(reason, "keep its old name, as `Old = New` does, and deploy")
             # A `once` step ends with an exception only if it has had no effect.
             is_unknown = fields["is_unknown"] and not (step.options.once and record is not None)
-            future.set_exception(step_failure(fields["text"], step.name, is_unknown, record))
+            future.set_exception(
+                step_failure(fields["text"], step.name, is_unknown, record, step.also_raises)
+            )
 
     def _decoded(self, step: Step, data: bytes) -> Any:
         def warn(text: str) -> None:

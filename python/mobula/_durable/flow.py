@@ -16,7 +16,7 @@ from .._text import readable
 from . import apps, values
 from .chat import Chat, Completion
 from .entities import EntityMethod
-from .errors import TEXT_LENGTH_MAX
+from .errors import TEXT_LENGTH_MAX, EntityFailed
 from .execution import Execution, Stopped
 from .fingerprints import Fingerprint, fingerprint
 from .limits import COUNT_MAX, checked_name
@@ -143,8 +143,9 @@ class Flow:
             (returns,) = options.returns or (inner.returns,)
             fields = inner.addressed(all_args, all_kwargs)
             step = Step(options.name or inner.__name__, "Call", fields, options, returns)
-            # Release 0.5.0 has recorded a method in a `partial` without its receiver.
+            # In release 0.5.0, a method in a `partial` was recorded without its receiver and raised this.
             receiver = (inner.kind, inner.key) if inner is function else ()
+            step.also_raises = () if receiver else (EntityFailed,)
             step.arguments = _fingerprint((*receiver, *all_args), all_kwargs)
             step.shown_arguments = _shown((inner.key, *all_args), all_kwargs) if options.once else None
             return self._perform(step)

@@ -49,7 +49,9 @@ def record_of(error: BaseException) -> bytes | None:
     return values.packed(record)
 
 
-def step_failure(text: str, step: str, is_unknown: bool, record: bytes | None) -> StepFailed:
+def step_failure(
+    text: str, step: str, is_unknown: bool, record: bytes | None, also: tuple[type, ...] = ()
+) -> StepFailed:
     """Returns a `StepFailed` that also has the recorded classes which this process knows."""
     if record is None:
         return StepFailed(text, step, is_unknown)
@@ -58,7 +60,7 @@ def step_failure(text: str, step: str, is_unknown: bool, record: bytes | None) -
     for first in range(len(known)):
         # Some classes cannot be extended, or cannot be made without their arguments.
         with suppress(Exception):
-            kind = _extended(tuple(known[first:]), stored["is_fatal"])
+            kind = _extended((*known[first:], *also), stored["is_fatal"])
             error = kind.__new__(kind)
             _restore(error, stored)
             vars(error).update(step=step, is_unknown=is_unknown, _text=text)

@@ -92,6 +92,10 @@ class Step:
     task: asyncio.Task[Any] | None = None
     #: The arguments of a `once` step as text, for the case that it is in doubt.
     shown_arguments: str | None = None
+    #: Whether its output is anything but None.
+    has_value: bool = False
+    #: Further classes that its failure has.
+    also_raises: tuple[type, ...] = ()
 
     def for_node(self, patches: list[str]) -> dict[str, Any]:
         options = self.options.for_node()

@@ -4,6 +4,7 @@ import asyncio
 import dataclasses
 import os
 import time
+from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
@@ -247,6 +248,8 @@ async def wrapped_deposit(flow: mobula.Flow) -> list[Booking]:
     """Only a call of an entity has the types of its method, and stores its answer for a repeat."""
     account = Account.at(flow.id)
     await flow.step(partial(partial(account.deposit, 5), text="tea"))
+    with suppress(mobula.EntityFailed):
+        await flow.options(retries=0).step(partial(account.deposit, Account.LIMIT))
     return await flow.step(partial(account.statement))
 
 

@@ -6,6 +6,7 @@ Each leaf has one effect, which it writes to the ledger together with its key.
 
 import asyncio
 import random
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from itertools import count
@@ -14,6 +15,8 @@ from typing import Any, Optional, TypedDict
 
 import mobula
 from agents_model import switch_off_telemetry
+
+from support import eventually
 
 switch_off_telemetry()
 
@@ -211,6 +214,40 @@ async def undoing(flow: mobula.Flow, folder: str) -> None:
         await flow.signal("never")
     finally:
         await flow.options(despite_cancel=True).step(effect, folder, "undo")
+
+
+@mobula.workflow("outage.parcel/1")
+async def parcel(flow: mobula.Flow, folder: str) -> list[str]:
+    await flow.signal("go")
+    return await perform(flow, folder, ["step", "parcel!"])
+
+
+@mobula.workflow("outage.shipping/1")
+async def shipping(flow: mobula.Flow, job: Job) -> None:
+    """Fails beside its child, performs the shape, and ends after that child."""
+    child = asyncio.ensure_future(flow.child(parcel, job.folder))
+    try:
+        await perform(flow, job.folder, ["step", "label!"])
+    finally:
+        await perform(flow, job.folder, job.shape)
+        await asyncio.wait([child])
+
+
+@mobula.workflow("outage.fallback/1")
+async def falling_back(flow: mobula.Flow, folder: str) -> str:
+    """Its cancelled step ends only after its fallback, which has a timeout."""
+    payment = asyncio.ensure_future(flow.options(once=True).step(await_effect, folder, "fallback"))
+    await flow.signal("go")
+    with suppress(mobula.StepFailed):
+        await perform(flow, folder, ["step", "first!"])
+    payment.cancel()
+    await flow.now()
+    return await asyncio.wait_for(flow.step(effect, folder, "fallback"), 20)
+
+
+def await_effect(folder, name):
+    effect(folder, "waiting")
+    eventually(lambda: name in Path(folder, "ledger").read_text())
 
 
 @mobula.workflow("outage.order/1", keep=CENTURY)

@@ -60,6 +60,14 @@ async def gather_fails_and_its_task_is_read(flow):
         task.result()
 
 
+async def gather_fails_and_its_receipt_is_kept(flow):
+    async def keep():
+        receipts.append(await paying(flow))
+
+    receipts = []
+    await asyncio.gather(keep(), sell_out(flow))
+
+
 async def gather_succeeds(flow):
     await asyncio.gather(paying(flow), flow.step(refund), return_exceptions=True)
 
@@ -122,6 +130,7 @@ WARNINGS = {
     outer_gather_fails: PAID,
     gather_fails_around_a_timeout: PAID,
     gather_fails_and_its_task_is_read: "^$",
+    gather_fails_and_its_receipt_is_kept: "^$",
     gather_succeeds: "^$",
     gather_raises_the_failure: "^$",
     gather_fails_before_another_failure: FAILED,

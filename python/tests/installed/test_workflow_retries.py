@@ -93,6 +93,29 @@ class Retries(TestCase):
             self.retry_all()["compensating"], "its child .* further steps since its cancellation"
         )
 
+    def test_a_child_that_was_cancelled_on_request_is_not_continued(self):
+        ways = {"handle": lambda it: it.cancel(), "command": lambda it: self.flows("cancel", it.id)}
+        for id, cancel in ways.items():
+            run = self.start(app.shipping, id, ["sequence"])
+            cancel(self.parcel_of(run))
+            self.assertRaises(mobula.WorkflowFailed, run.result, PATIENCE_S)
+        refusals = self.retry_all()
+        for id in ways:
+            self.assertRegex(refusals[id], "its child .* it was cancelled")
+
+    def test_a_child_that_fails_after_the_compensation_of_its_sibling_is_not_continued(self):
+        run = self.start(app.shipping, "refunded", ["step", "refund"])
+        eventually(lambda: "refund" in self.ledger())
+        self.parcel_of(run).signal("go")
+        self.assertRaises(mobula.WorkflowFailed, run.result, PATIENCE_S)
+        self.assertRegex(self.retry_all()["refunded"], "further steps")
+
+    def test_a_fallback_with_a_timeout_does_not_wait_for_a_cancelled_step(self):
+        run = app.falling_back.start("fallback", str(self.folder))
+        eventually(lambda: "waiting" in self.ledger())
+        run.signal("go")
+        self.assertEqual(run.result(PATIENCE_S), "fallback")
+
     def test_an_entity_that_has_refused_is_asked_again(self):
         run = app.order.start("order", "pot")
         self.assertRaisesRegex(mobula.WorkflowFailed, "only 0 in stock", run.result, PATIENCE_S)
@@ -129,6 +152,13 @@ class Retries(TestCase):
             return [self.check_effects(part, ledger) for part in parts]
         keys = ledger[parts[0]]
         self.assertEqual(len(keys if kind in ("once", "pydantic", "openai") else set(keys)), 1, shape)
+
+    def parcel_of(self, run):
+        def find():
+            return [it.id for it in mobula.list_workflows(app.parcel) if it.id.startswith(run.id)]
+
+        eventually(find)
+        return app.parcel.at(*find())
 
     def begin_outage(self):
         self.begin = datetime.now(timezone.utc).isoformat()

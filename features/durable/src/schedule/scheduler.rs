@@ -121,6 +121,9 @@ impl Entity for Scheduler {
                 if let Ok(due) = due
                     && self.plan.as_ref() != Some(&plan)
                 {
+                    if !self.has_times_of(&plan) {
+                        self.log_waiting("its schedule has other times now", tx);
+                    }
                     tx.persist(SchedulerEvent::Planned(Some(plan)));
                     if !self.is_paused {
                         wake_at(due, tx)?;
@@ -130,9 +133,13 @@ impl Entity for Scheduler {
             }
             SchedulerMsg::Unset(reply) => {
                 tx.reply(reply, self.plan.is_some());
+                self.log_waiting("its schedule is removed", tx);
                 self.remove(tx)?;
             }
-            SchedulerMsg::Remove => self.remove(tx)?,
+            SchedulerMsg::Remove => {
+                self.log_waiting("its schedule is removed", tx);
+                self.remove(tx)?;
+            }
             SchedulerMsg::Due => self.start_run(tx).await?,
             SchedulerMsg::Ask(change, reply) => {
                 let checked = self.checked(change, tx.clock.now());
@@ -207,7 +214,7 @@ impl Scheduler {
         let times = plan.times().map_err(Fault::permanent)?;
         match change {
             Change::Pause if !self.is_paused => {
-                log_left_out(tx.key(), &times, self.due..tx.clock.now(), "its schedule is paused");
+                self.log_waiting("its schedule is paused", tx);
                 tx.persist(SchedulerEvent::Paused(true));
                 tx.forget(NEXT)?;
                 tx.remind(PAUSED, Duration::MAX, SchedulerMsg::Due)?;
@@ -247,6 +254,13 @@ impl Scheduler {
             tx.persist(SchedulerEvent::Backfills(ranges));
         }
         Ok(())
+    }
+
+    /// Logs the times that are due and have not run.
+    fn log_waiting(&self, reason: &str, tx: &Tx<Self>) {
+        if let Some(Ok(times)) = self.plan.as_ref().filter(|_| !self.is_paused).map(Plan::times) {
+            log_left_out(tx.key(), &times, self.due..tx.clock.now(), reason);
+        }
     }
 
     fn go_on(&self, next: Option<Millis>, tx: &mut Tx<Self>) -> Result<(), JournalError> {

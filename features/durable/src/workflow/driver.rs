@@ -288,6 +288,9 @@ impl WorkflowDriver<'_> {
             FlowMsg::Command(command, reply) => {
                 let command = command.received_at(self.run.runtime.clock.now());
                 let admitted = admit(&self.execution.state().history, &command);
+                if matches!(command, Command::Cancel) {
+                    self.execution.note_cancellation_on_request();
+                }
                 if admitted.is_ok() && self.apply(command) {
                     self.has_messages |= self.run.had_messages;
                 }

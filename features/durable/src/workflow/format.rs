@@ -13,6 +13,8 @@ use crate::time::Millis;
 
 /// The `timer` of a stored cancellation by an operator who has seen that the workflow is stuck.
 pub(crate) const GIVES_UP_DOUBT: &str = "gives up doubt";
+/// The `timer` of any other stored cancellation by an operator. That of a parent has none.
+pub(crate) const ON_REQUEST: &str = "on request";
 
 /// Amounts by unit, such as tokens or cents.
 pub(crate) type Amounts = BTreeMap<String, u64>;

@@ -14,6 +14,9 @@ const SEED: &str = "\0seed:";
 const DEADLINE: &str = "\0deadline:";
 const ARGUMENTS: &str = "\0arguments:";
 const LEFT_OPEN: &str = "\0left open";
+/// A retry looks for this warning, so its text is part of the format.
+pub(super) const CANCELLED_ON_REQUEST: &str =
+    "this child was cancelled on request, so a retry of its parent cannot continue it";
 
 pub(super) enum Note<'a> {
     Warning(&'a str),
@@ -82,6 +85,17 @@ impl Execution {
         }
         let step = state.history.steps.len() as u32 + 1;
         state.record(Note::Warning(&text).before(step));
+    }
+
+    /// Keeps a retry from taking back the cancellation of a child that has not come from its parent.
+    pub(super) fn note_cancellation_on_request(&self) {
+        let mut state = self.state();
+        let history = &state.history;
+        if history.parent().is_some() && history.end.is_none() && !history.is_cancelled_on_request()
+        {
+            let step = history.steps.len() as u32 + 1;
+            state.record(Note::Warning(CANCELLED_ON_REQUEST).before(step));
+        }
     }
 
     pub(super) fn is_strict(&self) -> bool {

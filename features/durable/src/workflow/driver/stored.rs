@@ -109,6 +109,9 @@ impl WorkflowDriver<'_> {
                 if matches!(command, Command::ChildEnded { .. }) {
                     self.deliver_signals().await;
                 }
+                if matches!(command, Command::Cancel) && !message.timer.is_empty() {
+                    self.execution.note_cancellation_on_request();
+                }
                 self.execution.state().gives_up_doubt |= message.timer == GIVES_UP_DOUBT;
                 self.run.consume(message);
                 // The start restores the early signals, which go before the remaining messages.

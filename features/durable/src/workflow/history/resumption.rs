@@ -6,6 +6,7 @@
 use super::{Event, History, Progress, StepState, book};
 use crate::codec::Name;
 use crate::workflow::format::{Amounts, Command, Operation, Retried, StepError};
+use crate::workflow::notes::CANCELLED_ON_REQUEST;
 
 /// Begins the patch of the step with which a graph is left. A number and a colon follow, and then the name of the
 /// map with its checkpoints, if those are kept only for a retry.
@@ -19,7 +20,7 @@ impl History {
         if !matches!(self.end, Some((Err(_), _))) {
             return Err("it has not failed");
         }
-        if self.cancelled && self.parent().is_none() {
+        if self.cancelled && (self.parent().is_none() || self.is_cancelled_on_request()) {
             return Err("it was cancelled");
         }
         let last_effect = self.last_reached(|step, state| !self.is_without_effect(step, state));
@@ -27,7 +28,12 @@ impl History {
             return Err("it has gone on to further steps since its cancellation");
         }
         let failed = self.steps.iter().filter(|(_, state)| state.progress.has_failed());
-        let causes = failed.map(|(step, state)| self.learnt_with(*step, state));
+        let failed =
+            failed.map(|(step, state)| (state.reached_with, self.learnt_with(*step, state)));
+        // The code may have compensated an earlier failure together with the steps that were open beside it.
+        let handled = failed.clone().map(|(_, learnt)| learnt).filter(|it| *it < last_effect).max();
+        let causes =
+            failed.filter(|(reached, _)| Some(*reached) > handled).map(|(_, learnt)| learnt);
         let causes = causes.chain(self.cancelled.then_some(self.cancelled_with));
         let since = causes.filter(|entry| (last_effect + 1..u64::MAX).contains(entry)).min();
         let since =
@@ -78,6 +84,10 @@ impl History {
         let names =
             self.patches.keys().filter_map(|it| it.strip_prefix(LEFT_GRAPH)?.split_once(':'));
         names.filter(|(_, map)| !map.is_empty()).map(|(_, map)| Name::new("mobula.map", map))
+    }
+
+    pub(crate) fn is_cancelled_on_request(&self) -> bool {
+        self.warnings.iter().any(|it| it == CANCELLED_ON_REQUEST)
     }
 
     pub(crate) fn parent(&self) -> Option<&(Name, u32)> {

@@ -28,6 +28,8 @@ use crate::workflow::step::Step;
 
 /// How long new steps wait for a failure that is on its way through the tasks of the code.
 const UNWINDING_TIMEOUT: Duration = Duration::from_secs(30);
+/// They do not wait if a timer of the code is due within this time, since that may be their timeout.
+const NEAR_TIMER: Duration = Duration::from_mins(5);
 
 /// What has to happen before the steps may advance further.
 pub(super) enum Due {
@@ -84,7 +86,8 @@ impl<'a> OpenSteps<'a> {
                 Action::Child { .. } | Action::Retired => true,
                 Action::Sleep { .. } | Action::Signal { .. } | Action::Now => false,
             };
-            if has_body && step.options.despite_cancel {
+            let is_clean_up = has_body && step.options.despite_cancel;
+            if is_clean_up && execution.state().history.follows_failure(number) {
                 execution.state().unwinding.insert(number);
             }
             let is_withdrawn = reports.then(Arc::default);
@@ -276,8 +279,12 @@ impl<'a> OpenSteps<'a> {
 /// steps meanwhile, the workflow could not be retried (DRS-1).
 async fn await_unwinding(execution: &Execution, step: u32) {
     if execution.state().history.follows_failure(step) {
-        let has_unwound = |state: &mut State| state.unwinding.is_empty() || state.history.cancelled;
-        let unwound = execution.until(|state| has_unwound(state).then_some(()));
+        let soon = execution.runtime.clock.after(NEAR_TIMER);
+        let unwound = execution.until(|state| {
+            let mut open = state.history.steps.values().filter(|it| it.progress.result.is_none());
+            let has_near_timer = open.any(|it| it.deadline.is_some_and(|at| at < soon));
+            (state.unwinding.is_empty() || state.history.cancelled || has_near_timer).then_some(())
+        });
         // After that, the other tasks matter more than a retry.
         let _ = tokio::time::timeout(UNWINDING_TIMEOUT, unwound).await;
     }
