@@ -200,7 +200,9 @@ async def _outcome(workflow: str, step: Step, body: Body, run: StepRun) -> dict[
         # The node ignores this if it has cancelled the attempt itself.
         return {"Unknown": described(error)}
     except BaseException as error:
-        log.warning("attempt %d of %r in %r has failed", run.attempt, step.name, workflow, exc_info=error)
+        # A crash test ends an attempt by letting its next write fail.
+        if run._room is not None:
+            log.warning("attempt %d of %r in %r has failed", run.attempt, step.name, workflow, exc_info=error)
         end_if_poisoned(error)
         run._exception = record_of(error)
         if denies_effect(error) or (isinstance(error, Fatal) and not step.options.once):

@@ -29,7 +29,7 @@ from .classes import (
 )
 from .model_types import Members, classes_in, field_types, members_in, options_of, stored_names
 from .names import EXTRA, Named, as_named, bare, named_parts
-from .reading import Doubt, Mismatch, Reader, Reading, other_class, renaming
+from .reading import Doubt, Mismatch, Reader, Reading, other_class
 from .waivers import Failure, waive_for
 
 ReaderOf = Callable[[Any], Reader]
@@ -156,11 +156,11 @@ class _Review:
             return
         unknown, missing, is_converted = _differences(record, parts, is_instance)
         self.reading.note(record, stored, {} if is_converted else unknown, missing)
-        if is_converted and is_instance and (pairs := [(old, new) for old in unknown for new in missing]):
+        if is_converted and is_instance and unknown and missing:
             # Nothing shows which of the unknown fields the validator has read.
-            self.reading.doubts.append(
-                f"{renaming(kind.__name__, pairs)}, or let its validator fill them all"
-            )
+            has, lacks = (", ".join(f"`{it}`" for it in fields) for fields in (unknown, missing))
+            problem = f"has {has}, which {kind.__name__} may not convert, and lacks {lacks}"
+            self.reading.doubts.append(f"{problem}: let its validator fill in every field that is missing")
 
     def _at(self, path: str, value: Any, stored: Any, members: Members, is_named: bool) -> Any:
         """`is_named` says that a part without a name was a plain value."""

@@ -162,13 +162,14 @@ class Reading:
         is_instance = type(stored) is Named and stored.name in names_of(kind)
         for old in unknown.keys() & past_of(kind).renamed.keys():
             self.doubts.append(_stored_twice(kind, old))
+        undeclared = [(old, new) for old, new in replaced if old not in past_of(kind).renamed]
         if pairs := [(old, new) for new in missing for old, it in unknown.items() if may_hold(kind, new, it)]:
             problem = renaming(kind.__name__, pairs)
             if (is_instance or not self.rules.is_sent) and not self.rules.is_lenient:
                 raise Doubt(problem)
             self.doubts.append(problem)
-        elif pairs := [(old, new) for old, new in replaced if old not in past_of(kind).renamed]:
-            self.doubts.append(renaming(kind.__name__, pairs))
+        elif undeclared and (is_instance or not self.rules.is_sent):
+            self.doubts.append(renaming(kind.__name__, undeclared))
         elif is_instance and self.rules.is_sent:
             remedy = "deploy the code that has it, or list it in `__retired_fields__`"
             self.doubts.append(f"has `{next(iter(unknown))}`, which {kind.__name__} does not know: {remedy}")

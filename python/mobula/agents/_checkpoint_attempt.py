@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Collection, Mapping, Sequence
+from hashlib import sha256
 from types import SimpleNamespace
 from typing import Any, Callable
 
@@ -15,6 +16,7 @@ from .._durable.values import packed, unpacked
 from . import _checkpoint_store as store
 from . import _graph_parts as parts
 from ._checkpointer import Checkpointer, Config, Writes, key_of, map_of, namespace_of
+from ._graph_changes import CHANGED
 from ._graph_meter import Meter
 from ._graph_parts import Part
 from ._graph_values import GraphValues
@@ -49,6 +51,8 @@ class AttemptCheckpointer(Checkpointer):
         self.latest: dict[str, set[Part]] = {}
         #: The parts that a checkpoint has and its graph lacks.
         self.gone: list[Part] = []
+        #: The entries with values that were changed in place. Many checkpoints can name the same one.
+        self.changed_keys: set[str] = set()
         #: The first task that has called a subgraph, by its namespace and the superstep around it.
         self.callers: dict[tuple[str, str], str] = {}
         #: Is told the id of each task whose outcome is about to be stored.
@@ -106,6 +110,15 @@ class AttemptCheckpointer(Checkpointer):
                 del table[name]
         return saved
 
+    def _get(self, config: Config) -> store.Plan[CheckpointTuple | None]:
+        saved = yield from super()._get(config)
+        if saved is not None and CHANGED in saved.metadata:
+            invocation, keys = saved.metadata[CHANGED]
+            found = yield from store.read(_map_in(config), [*keys.values()])
+            self.changed_keys.update(found)
+            saved.metadata[CHANGED] = [invocation, {name: unpacked(found[key]) for name, key in keys.items()}]
+        return saved
+
     def _put(
         self, config: Config, checkpoint: Config, metadata: Config, versions: Config
     ) -> store.Plan[Config]:
@@ -114,6 +127,14 @@ class AttemptCheckpointer(Checkpointer):
         namespace = namespace_of(config)
         self._note(namespace, parts.in_checkpoint(checkpoint, parts.path_of(namespace)))
         metadata = {**metadata, CALLER: config["configurable"].get(CONFIG_KEY_TASK_ID, self.workflow)}
+        if CHANGED in metadata:
+            invocation, changed = metadata[CHANGED]
+            keys = {name: key_of("i", sha256(packed(it)).hexdigest()) for name, it in changed.items()}
+            new = {key: packed(changed[name]) for name, key in keys.items() if key not in self.changed_keys}
+            if new:
+                yield from store.write(_map_in(config), new, {})
+            self.changed_keys.update(new)
+            metadata[CHANGED] = [invocation, keys]
         return (yield from super()._put(config, checkpoint, metadata, versions))
 
     def _put_writes(
@@ -152,6 +173,10 @@ class AttemptCheckpointer(Checkpointer):
     def _note(self, namespace: str, used: set[Part]) -> None:
         self.latest[namespace] = used
         self.used.update(used)
+
+
+def _map_in(config: Config) -> str:
+    return map_of(config["configurable"]["thread_id"])
 
 
 def _is_of_call(saved: CheckpointTuple, call: Config) -> bool:

@@ -7,6 +7,7 @@ Since version 2, a graph in a workflow also writes pairs of the type in `_graph_
     c/NAMESPACE/CHECKPOINT                namespace, id, parent, typed checkpoint, typed metadata
     v/NAMESPACE/CHANNEL/VERSION           the typed value of a channel, which checkpoints share
     w/NAMESPACE/CHECKPOINT/TASK/NUMBER    task, path, and a list of index, channel and typed value
+    i/SHA-256                             a typed value that a node has changed in place; checkpoints share it
     t/STEP/TASK                           the text that a finished task has streamed in a step of a workflow
     o/SUPERSTEP/CALL/COUNT                a call of a `once` function, as `_graph_once.py` describes
     q/PLACE                               a run that has or awaits its turn, as `_graph_turns.py` describes

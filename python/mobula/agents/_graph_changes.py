@@ -3,6 +3,7 @@
 LangGraph holds such a change in memory for one invocation, which ends at an interrupt or with the graph.
 This is a stored format: `CHANGED` is a key in the metadata of a checkpoint, or a write of the only task of a
 superstep. It has the checkpoint at which the invocation began, and the changed values by their channels.
+Stored metadata has the key of an entry of the thread in place of each value.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ from ._graph_values import GraphValues
 
 CHANGED = "__changed_in_place__"
 NOT_KEPT = (
-    "a node has changed the channel {!r} of its graph in place, beside other nodes or to a value that cannot "
-    "be stored, so the change may be lost: return the new value"
+    "a node or a reducer has changed the channel {!r} of its graph in place, beside other nodes or to a "
+    "value that cannot be stored, so the change may be lost: return the new value"
 )
 MAY_BE_SHARED = (
     "a node has changed the channel {!r} of its graph in place, and {!r} does not follow that if the two "

@@ -44,7 +44,8 @@ class WatchedToolset(WrapperToolset):  # type: ignore[misc]
         return await self.wrapped.get_tool_for_tool_def(*args, **options)
 
     async def call_tool(self, name: str, tool_args: Any, ctx: Any, tool: Any) -> Any:
-        own = isinstance(self.wrapped, FunctionToolset) and self.wrapped.tools.get(tool.original_name)
+        own_name = getattr(tool, "original_name", name)
+        own = isinstance(self.wrapped, FunctionToolset) and self.wrapped.tools.get(own_name)
         if own and has_stated_once(own) and "once" not in stated_options(tool.tool_def):
             warn(f"the tool {name!r} may run twice, since a wrapper has removed `once` from its metadata")
         with watching_tool(tool.tool_def):

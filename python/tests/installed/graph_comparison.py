@@ -66,6 +66,12 @@ async def sharing(flow: mobula.Flow, is_shared: bool) -> None:
     await run(graph, {"prices": {"kettle": 30}})
 
 
+@mobula.workflow("feature.large-change/1")
+async def changing_once(flow: mobula.Flow, size: int) -> int:
+    graph = chain(discount, *[saying("later")] * 10, total)
+    return (await run(graph, {"prices": {"kettle": 30, "x" * size: 1}}, thread=flow.id))["log"][-1]
+
+
 @mobula.workflow("feature.unsteady/1")
 async def paying_unsteadily(flow: mobula.Flow) -> list:
     """Its node chooses another amount each time that it runs."""

@@ -3,11 +3,12 @@
 import asyncio
 import os
 import re
+import sqlite3
 import subprocess
 import tempfile
 import unittest
 from collections import Counter
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import mobula
@@ -93,6 +94,12 @@ class OnANode(TestCase):
         run = app.changing_in_parallel.start("parallel")
         self.assertEqual(run.result(PATIENCE_S), ["discount", "beside", 20])
         self.assertRegex("".join(run.info().warnings), "changed the channel 'prices' of its graph in place")
+
+    def test_a_change_in_place_is_not_stored_again_in_each_checkpoint(self):
+        self.assertEqual(app.changing_once.start("large", 100_000).result(PATIENCE_S), 21)
+        with closing(sqlite3.connect(self.journal)) as journal:
+            [(stored,)] = journal.execute("SELECT sum(length(body)) FROM mobula_record")
+        self.assertLess(stored, 10 * 100_000)
 
     def test_what_a_checkpoint_cannot_share_causes_a_warning(self):
         shared, apart = (app.sharing.start(f"sharing {it}", it) for it in (True, False))
