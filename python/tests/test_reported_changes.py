@@ -131,7 +131,7 @@ class Fields(Reports):
 
     def test_a_signal_of_plain_json_may_have_further_keys(self):
         hook, data = define("dataclass", "Hook", id="", tries=0), values.packed({"id": "1", "type": "paid"})
-        self.assertEqual(values.decode_sent(data, hook, warn=self.fail), hook("1", 0))
+        self.assertEqual(values.decode_sent(data, hook, is_new=True, warn=self.fail), hook("1", 0))
 
     def test_an_adapter_reports_a_renamed_field_in_each_form(self):
         for note in "text", dt.date(2026, 1, 2):
