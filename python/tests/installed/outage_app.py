@@ -233,6 +233,15 @@ async def shipping(flow: mobula.Flow, job: Job) -> None:
         await asyncio.wait([child])
 
 
+@mobula.workflow("outage.deadline/1")
+async def with_deadline(flow: mobula.Flow, folder: str) -> None:
+    """Refunds when its child is late, and then fails with that child."""
+    child = asyncio.ensure_future(flow.child(parcel, folder))
+    await asyncio.wait([child], timeout=0.01)
+    await perform(flow, folder, ["step", "refund"])
+    await child
+
+
 @mobula.workflow("outage.fallback/1")
 async def falling_back(flow: mobula.Flow, folder: str) -> str:
     """Its cancelled step ends only after its fallback, which has a timeout."""

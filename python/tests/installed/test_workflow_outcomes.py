@@ -68,6 +68,14 @@ async def gather_fails_and_its_receipt_is_kept(flow):
     await asyncio.gather(keep(), sell_out(flow))
 
 
+async def gather_fails_before_a_payment(flow):
+    async def pay_late():
+        await flow.sleep(20)
+        await paying(flow)
+
+    await asyncio.gather(pay_late(), sell_out(flow))
+
+
 async def gather_succeeds(flow):
     await asyncio.gather(paying(flow), flow.step(refund), return_exceptions=True)
 
@@ -131,6 +139,7 @@ WARNINGS = {
     gather_fails_around_a_timeout: PAID,
     gather_fails_and_its_task_is_read: "^$",
     gather_fails_and_its_receipt_is_kept: "^$",
+    gather_fails_before_a_payment: PAID,
     gather_succeeds: "^$",
     gather_raises_the_failure: "^$",
     gather_fails_before_another_failure: FAILED,

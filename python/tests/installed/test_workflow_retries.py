@@ -103,12 +103,16 @@ class Retries(TestCase):
         for id in ways:
             self.assertRegex(refusals[id], "its child .* it was cancelled")
 
-    def test_a_child_that_fails_after_the_compensation_of_its_sibling_is_not_continued(self):
-        run = self.start(app.shipping, "refunded", ["step", "refund"])
-        eventually(lambda: "refund" in self.ledger())
-        self.parcel_of(run).signal("go")
-        self.assertRaises(mobula.WorkflowFailed, run.result, PATIENCE_S)
-        self.assertRegex(self.retry_all()["refunded"], "further steps")
+    def test_a_child_that_fails_after_a_compensation_is_not_continued(self):
+        runs = [self.start(app.shipping, "refunded", ["step", "refund"])]
+        runs.append(app.with_deadline.start("late", str(self.folder)))
+        eventually(lambda: len(self.ledger()["refund"]) == 2)
+        for run in runs:
+            self.parcel_of(run).signal("go")
+            self.assertRaises(mobula.WorkflowFailed, run.result, PATIENCE_S)
+        refusals = self.retry_all()
+        for run in runs:
+            self.assertRegex(refusals[run.id], "further steps")
 
     def test_a_fallback_with_a_timeout_does_not_wait_for_a_cancelled_step(self):
         run = app.falling_back.start("fallback", str(self.folder))

@@ -28,12 +28,10 @@ impl History {
             return Err("it has gone on to further steps since its cancellation");
         }
         let failed = self.steps.iter().filter(|(_, state)| state.progress.has_failed());
-        let failed =
-            failed.map(|(step, state)| (state.reached_with, self.learnt_with(*step, state)));
-        // The code may have compensated an earlier failure together with the steps that were open beside it.
-        let handled = failed.clone().map(|(_, learnt)| learnt).filter(|it| *it < last_effect).max();
-        let causes =
-            failed.filter(|(reached, _)| Some(*reached) > handled).map(|(_, learnt)| learnt);
+        // What release 0.5.0 could retry stays so.
+        let handled = self.last_setback(last_effect).filter(|_| self.failed_step().is_none());
+        let causes = failed.filter(|(_, state)| Some(state.reached_with) > handled);
+        let causes = causes.map(|(step, state)| self.learnt_with(*step, state));
         let causes = causes.chain(self.cancelled.then_some(self.cancelled_with));
         let since = causes.filter(|entry| (last_effect + 1..u64::MAX).contains(entry)).min();
         let since =
@@ -166,6 +164,21 @@ impl History {
             None if self.warnings.contains(&unjoined(step, "has failed")) => u64::MAX,
             None => finished,
         }
+    }
+
+    /// Returns the entry of the last failure, timer or signal before this entry. The code may have answered it by
+    /// compensating the steps that were open then.
+    fn last_setback(&self, before: u64) -> Option<u64> {
+        let setbacks = self.steps.iter().filter(|(_, state)| {
+            let is_wait = matches!(
+                state.site.operation,
+                Operation::Sleep | Operation::Signal | Operation::First
+            );
+            let has_come = matches!(state.progress.result, Some(Ok(_)));
+            state.progress.has_failed() || (is_wait && has_come && state.chosen_child().is_none())
+        });
+        let entries = setbacks.map(|(step, state)| self.learnt_with(*step, state));
+        entries.filter(|entry| *entry < before).max()
     }
 
     fn last_reached(&self, counts: impl Fn(u32, &StepState) -> bool) -> u64 {
