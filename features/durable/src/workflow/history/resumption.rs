@@ -34,8 +34,9 @@ impl History {
         let causes = causes.map(|(step, state)| self.learnt_with(*step, state));
         let causes = causes.chain(self.cancelled.then_some(self.cancelled_with));
         let since = causes.filter(|entry| (last_effect + 1..u64::MAX).contains(entry)).min();
-        let since =
-            since.ok_or("no step has failed, or it has gone on to further steps since then")?;
+        let since = since.ok_or(
+            "no step has failed, or it has gone on to further steps after or beside that step",
+        )?;
         let steps = self.steps.iter().filter(|(step, state)| {
             let has_error = |step| matches!(self.steps[step].progress.result, Some(Err(_)));
             let is_late = |step| self.learnt_with(step, &self.steps[&step]) >= since;
