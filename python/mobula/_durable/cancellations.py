@@ -132,7 +132,7 @@ class Cancellations:
     def note_end(self, task: Task) -> None:
         """A task that only waits for others, as in `wait_for`, returns their outcomes as its own."""
         effects = task.returned_effects()
-        if task._result is None and task not in self.late and not task.dropped_for:
+        if effects and asyncio.Task.result(task) is None and task not in self.late and not task.dropped_for:
             # It has got these outputs and returns none, so it may have passed them on in another way.
             effects = [it for it in effects if not it.has_value]
         if isinstance(task.creator, Task):
