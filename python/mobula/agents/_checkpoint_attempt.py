@@ -129,8 +129,9 @@ class AttemptCheckpointer(Checkpointer):
         metadata = {**metadata, CALLER: config["configurable"].get(CONFIG_KEY_TASK_ID, self.workflow)}
         if CHANGED in metadata:
             invocation, changed = metadata[CHANGED]
-            keys = {name: key_of("i", sha256(packed(it)).hexdigest()) for name, it in changed.items()}
-            new = {key: packed(changed[name]) for name, key in keys.items() if key not in self.changed_keys}
+            stored = {name: packed(it) for name, it in changed.items()}
+            keys = {name: key_of("i", sha256(it).hexdigest()) for name, it in stored.items()}
+            new = {key: stored[name] for name, key in keys.items() if key not in self.changed_keys}
             if new:
                 yield from store.write(_map_in(config), new, {})
             self.changed_keys.update(new)

@@ -11,6 +11,7 @@ use crate::inspect::summary;
 use crate::journal::Journal;
 use crate::store::sql;
 use crate::time::Millis;
+use crate::workflow::versions::unversioned;
 
 #[derive(Debug, Args)]
 pub(super) struct Span {
@@ -41,8 +42,7 @@ impl Span {
         );
         let mut runs = Vec::new();
         for run in journal.select::<_, Vec<_>>(query, summary).await? {
-            let unversioned = run.kind.rsplit_once('/').map(|(name, _)| name);
-            let is_of_kind = kind.is_none_or(|kind| kind == run.kind || Some(kind) == unversioned);
+            let is_of_kind = kind.is_none_or(|it| it == run.kind || it == unversioned(&run.kind));
             if !is_of_kind || !run.reason.contains(self.reason.as_deref().unwrap_or_default()) {
                 continue;
             }
