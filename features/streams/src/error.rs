@@ -101,6 +101,11 @@ pub(crate) enum Repair {
     ParkSource(u16),
     /// Reads a source from its start, because its position is no longer valid.
     ResetSource(String),
+    /// Sets all events aside that have null in a column of the key of a sink, from now on.
+    SkipNullKeys {
+        sink: String,
+        column: String,
+    },
 }
 
 pub(crate) type Work<'a, T> = BoxFuture<'a, Result<T, Halt>>;

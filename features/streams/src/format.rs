@@ -123,7 +123,8 @@ pub(crate) struct Computed {
 /// The states that are checked after each event, so that an event is set aside if no checkpoint could store them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Checked {
-    /// Kinds and keys.
+    /// Kinds and keys. An entry may also have the name of a sink, which no kind can have, and a column of its key.
+    /// Events with null there are set aside.
     pub(crate) keys: Vec<(String, String)>,
     /// Up to this round, all keys of these kinds are checked.
     pub(crate) until: u64,

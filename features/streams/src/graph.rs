@@ -23,7 +23,7 @@ use crate::time::{Millis, NEVER};
 use crate::windows::Lateness;
 
 /// The version of the letters in the frames between sites. Nodes of other versions get no share of the work.
-const SITES_VERSION: u8 = 6;
+const SITES_VERSION: u8 = 7;
 
 pub(crate) struct Graph {
     pub(crate) sources: Vec<SourceSpec>,

@@ -79,6 +79,12 @@ pub trait Writer: Send {
         None
     }
 
+    /// Returns the column of the sink's key in which the [refused item](Self::refused_item) has null, if any. An
+    /// operator can then skip all such items at once. By default there is none.
+    fn null_key(&self) -> Option<String> {
+        None
+    }
+
     /// Returns what a person should know of the sink and has not been told yet, such as a column whose type
     /// has changed. Each is a sentence with its remedy.
     fn take_warnings(&mut self) -> Vec<String> {

@@ -27,6 +27,7 @@ pub(crate) type Unsendable = (Option<Stamp>, String);
 /// What readers and workers do with events of any type.
 pub(crate) trait AnyEvents: Any + Send {
     fn count(&self) -> usize;
+    fn count_from_timers(&self) -> usize;
     fn first_stamp(&self) -> Option<Stamp>;
     fn extend_with(&mut self, other: Batch);
     /// Implements [`merged`].
@@ -43,6 +44,10 @@ pub(crate) trait AnyEvents: Any + Send {
 impl<T: Wire> AnyEvents for Events<T> {
     fn count(&self) -> usize {
         self.len()
+    }
+
+    fn count_from_timers(&self) -> usize {
+        self.iter().filter(|event| event.stamp.follows_from_timer()).count()
     }
 
     fn first_stamp(&self) -> Option<Stamp> {

@@ -197,6 +197,19 @@ impl Stamp {
         self.trace.is_none()
     }
 
+    /// Whether it is a timer, or follows from one as the result of a window does.
+    #[inline]
+    pub(crate) fn follows_from_timer(&self) -> bool {
+        !self.is_plain()
+            && (self.partition().is_none() || self.path().windows(5).any(|it| it == OVERDUE_MARK))
+    }
+
+    /// Whether it is from [`of_timer`](Self::of_timer) or [`overdue`](Self::overdue).
+    pub(crate) fn is_timer(&self) -> bool {
+        self.path().last_chunk::<13>().is_some_and(|end| end.starts_with(&OVERDUE_MARK))
+            || (self.partition().is_none() && self.path().len() == self.key().len() + 1)
+    }
+
     /// Returns the stamp of an output for this event. `maker` is the [`hash`] of the name of its step.
     #[inline]
     pub(crate) fn output(&self, index: usize, maker: u64) -> Self {
@@ -285,6 +298,8 @@ impl Stamp {
 /// Indices of outputs that no handler reaches.
 const OVERDUE: u32 = u32::MAX;
 const AT_STEP: u32 = u32::MAX - 1;
+/// What the path of an overdue timer has before its time.
+const OVERDUE_MARK: [u8; 5] = [255; 5];
 
 const IS_LONG: u8 = u8::MAX;
 

@@ -14,12 +14,20 @@ use crate::time::Millis;
 
 /// Shares of time refer to one or two of these periods.
 const BUSY_PERIOD: Duration = Duration::from_secs(5);
+/// The share of timers or results that may fail for ever, unless `bad_rows_max` allows more.
+const FAILED_SHARE_MAX: f64 = 0.25;
+/// After so many failures in a row, a stream is stuck. Code that has not worked yet is probably wrong, so it has
+/// less credit, which it raises by working.
+const CREDIT_AT_START: f64 = 3.0;
+const CREDIT_MAX: f64 = 100.0;
 
 pub(super) struct Figures {
     pub(super) totals: Totals,
     pub(super) holdings: BTreeMap<(String, Child), Holdings>,
     /// For each recent round with bad records, the total of records before it and the number of its bad ones.
     recent_bad: Vec<(u64, u64)>,
+    /// How many more timers or results may fail, by the stage and the index of their tally.
+    credits: HashMap<(String, usize), f64>,
     /// The time of each stage on each thread, since the previous period began and since this one did.
     busy: HashMap<(String, Child), [Duration; 2]>,
     periods: [Instant; 2],
@@ -27,8 +35,8 @@ pub(super) struct Figures {
 
 impl Figures {
     pub(super) fn new(totals: Totals, now: Instant) -> Self {
-        let (holdings, recent_bad, busy) = Default::default();
-        Self { totals, holdings, recent_bad, busy, periods: [now; 2] }
+        let (holdings, recent_bad, credits, busy) = Default::default();
+        Self { totals, holdings, recent_bad, credits, busy, periods: [now; 2] }
     }
 
     pub(super) fn add(&mut self, round: &mut Computed) {
@@ -62,11 +70,17 @@ impl Figures {
         share: f64,
         history: &History,
     ) -> Result<(), Halt> {
-        if round.tick.number <= history.tolerated_until || share >= 1.0 {
+        if share >= 1.0 {
+            return Ok(());
+        }
+        self.check_results(round, share.max(FAILED_SHARE_MAX), history)?;
+        if round.tick.number <= history.tolerated_until {
             return Ok(());
         }
         let Totals { records, bad: all_bad, latest_bad, .. } = &self.totals;
-        let new = round.reports.iter().map(|report| report.bad).sum();
+        let bad: u64 = round.reports.iter().map(|report| report.bad).sum();
+        let tallies = round.reports.iter().flat_map(|report| &report.tallies);
+        let new = bad.saturating_sub(tallies.map(|tally| tally.skipped).sum());
         let size = round.records.max(round.reports.iter().map(|report| report.released).sum());
         self.recent_bad.extend((new > 0).then_some((records.saturating_sub(size), new)));
         // A round counts only if it lies within the window as a whole.
@@ -88,6 +102,42 @@ impl Figures {
             }),
             None => Ok(()),
         }
+    }
+
+    /// Stops a stream in which the same code keeps failing for timers or their results. Since their round is not
+    /// delivered, corrected code computes them again.
+    fn check_results(
+        &mut self,
+        round: &Computed,
+        share: f64,
+        history: &History,
+    ) -> Result<(), Halt> {
+        let mut sums = BTreeMap::<(&str, usize), (u64, u64, Option<&String>)>::new();
+        for report in &round.reports {
+            for (index, tally) in report.tallies.iter().enumerate().filter(|it| it.1.tried > 0) {
+                let (tried, failed, example) = sums.entry((&report.name, index)).or_default();
+                (*tried, *failed) = (*tried + tally.tried, *failed + tally.failed);
+                *example = example.or(tally.example.as_ref());
+            }
+        }
+        for ((kind, index), (tried, failed, example)) in sums {
+            let credit = self.credits.entry((kind.to_owned(), index)).or_insert(CREDIT_AT_START);
+            let gain = (share * tried as f64 - failed as f64) / (1.0 - share);
+            *credit = (*credit + gain).min(CREDIT_MAX);
+            let Some(example) = example.filter(|_| credit.round() <= 0.0) else { continue };
+            if round.tick.number <= history.tolerated_until {
+                *credit = CREDIT_MAX;
+                continue;
+            }
+            let what = if index == 0 { "timers of" } else { "results in or after" };
+            return Err(Halt::Stuck {
+                reason: format!(
+                    "{what} {kind} keep failing, such as {example}; correct the code, and they are computed again"
+                ),
+                repair: Some(Repair::SkipBadRecords(history.last_round)),
+            });
+        }
+        Ok(())
     }
 
     pub(super) fn check_memory(&self, plan: &Plan, limit: u64) -> Result<(), Halt> {

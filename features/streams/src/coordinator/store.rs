@@ -119,6 +119,9 @@ impl Store {
                 history.checked.keys.push((kind.clone(), key.clone()));
                 history.checked.until = history.last_round;
             }
+            Repair::SkipNullKeys { sink, column } => {
+                history.checked.keys.push((sink.clone(), column.clone()));
+            }
             Repair::ParkSource(slot) => self.park_source(*slot).await?,
             Repair::ResetSource(name) => return self.reset_source(name, Vec::new()).await,
         }

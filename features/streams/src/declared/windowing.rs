@@ -256,6 +256,7 @@ impl<A: Aggregation> Windowing<A> {
             }
             return Ok(None);
         }
+        scope.tallies.timers += 1;
         if scope.is_skipped(timer, Place::Handler) {
             scope.set_aside(timer, String::new(), SKIPPED.into());
             return Ok(None);

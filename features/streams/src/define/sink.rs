@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mobula_actors::{Fault, Wire};
-use mobula_connectors::{Output, check_size};
+use mobula_connectors::{Output, check_size, fields};
 
 use crate::batch::{Batch, Event, Events, Place, Stamp, typed_mut};
 use crate::destination::{Destination, Encoded, Receiver};
 use crate::error::{TryAgain, Work, catch_panic};
 use crate::graph::Graph;
+use crate::steps::scope::SKIPPED_NULL_KEY;
 use crate::steps::{Doubt, Scope, Step};
 use crate::time::Millis;
 
@@ -154,6 +155,8 @@ impl<T: Wire> Write<T> {
         let (watch, place) = (scope.watch.clone(), Place::Sink(self.sink));
         let _watched = watch.begin(&self.name, place);
         let (refuses_revisions, mut withheld) = (self.only_appends && !scope.lateness.is_stated, 0);
+        let checked = scope.repairs.checked.keys.iter().filter(|(sink, _)| *sink == self.name);
+        let key_columns: Vec<_> = checked.map(|(_, column)| column.clone()).collect();
         for event in events {
             if !scope.is_output(&event.stamp, self.from)
                 || scope.skips_result(event, self.sink, self.from)
@@ -166,7 +169,7 @@ impl<T: Wire> Write<T> {
             }
             watch.enter(&event.stamp);
             let start = buffer.len();
-            match catch_panic(|| self.append(event, &mut buffer)).flatten() {
+            match catch_panic(|| self.append(event, &key_columns, &mut buffer)).flatten() {
                 Ok(end) => written.push((&event.stamp, end..buffer.len(), start..end)),
                 Err(why) => match TryAgain::reason_in(&why) {
                     Some(reason) => return Err((event.stamp.clone(), reason.to_owned())),
@@ -186,16 +189,29 @@ impl<T: Wire> Write<T> {
         Ok(())
     }
 
-    /// Encodes an event and then its key, and returns where that begins.
-    fn append(&self, event: &Event<T>, buffer: &mut Vec<u8>) -> Result<usize, String> {
+    /// Encodes an event and then its key, and returns where that begins. It refuses null in these columns.
+    fn append(
+        &self,
+        event: &Event<T>,
+        key_columns: &[String],
+        buffer: &mut Vec<u8>,
+    ) -> Result<usize, String> {
         let start = buffer.len();
         (self.encode)(&event.value, buffer).map_err(|fault| fault.to_string())?;
         // A record that was set aside is larger as text, and must not be set aside again.
         if self.from != Millis::MIN {
             check_size(&buffer[start..])?;
         }
+        if key_columns.iter().any(|column| has_null(&buffer[start..], column)) {
+            return Err(SKIPPED_NULL_KEY.into());
+        }
         let end = buffer.len();
         self.key.iter().for_each(|key| buffer.extend(key(&event.value).as_bytes()));
         Ok(end)
     }
+}
+
+fn has_null(json: &[u8], name: &str) -> bool {
+    let fields = str::from_utf8(json).ok().and_then(|json| fields(json).ok());
+    fields.is_some_and(|fields| fields.iter().any(|it| it.0 == name && it.1 == "null"))
 }

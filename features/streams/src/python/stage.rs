@@ -296,6 +296,7 @@ impl Actors {
         handled.doubts.into_iter().for_each(|(doubt, count)| name.doubt(doubt, count, scope));
         // A timer stands among the causes as an event without a text.
         let (count, mut causes) = (events.len(), Vec::from(events));
+        scope.tallies.timers += handled.timers.len() as u64;
         for (time, key, root) in handled.timers {
             let stamp = match root {
                 None => name.timer(time, &key),

@@ -12,7 +12,8 @@ use crate::format::{Section, Tick};
 use crate::limits::BAD_RECORDS_KEPT;
 use crate::status::SetAside;
 use crate::steps::passages::Passages;
-use crate::steps::{Holdings, Refusal, Scope, Step};
+use crate::steps::tallies::Tallies;
+use crate::steps::{Doubt, Holdings, Refusal, Scope, Step};
 use crate::time::NEVER;
 
 pub(super) struct Chain {
@@ -51,6 +52,7 @@ impl Chain {
             repairs: post.plan.repairs.clone(),
             quiet_until: post.plan.rewound.map_or(NEVER, |it| it.quiet_until),
             doubts: Vec::new(),
+            tallies: Tallies::default(),
             passages: Passages::new(post.plan.watermark),
             undecided: None,
             outputs: post.graph.sinks.iter().map(|_| None).collect(),
@@ -84,6 +86,7 @@ impl Chain {
         };
         let Post { graph, plan, site, .. } = &*self.post;
         let Some(stage) = graph.stages.get(next) else { return Ok(()) };
+        self.scope.begin_step(events.as_ref());
         let shares = events.map(|events| stage.split(events, plan.workers.len(), &mut self.scope));
         let mut shares = shares.into_iter().flatten();
         for (worker, its_site) in plan.workers.iter().enumerate() {
@@ -97,6 +100,11 @@ impl Chain {
     pub(super) async fn report(&mut self, round: u64, summary: Summary) -> Result<(), Halt> {
         let Summary { name, holdings, sections, busy } = summary;
         let refused = take(&mut self.scope.bad);
+        let tallies = take(&mut self.scope.tallies).conclude(&refused);
+        for (index, tally) in tallies.iter().enumerate() {
+            let doubt = if index == 0 { Doubt::FailedTimer } else { Doubt::FailedResult };
+            self.scope.doubt(&name, doubt, tally.failed + tally.skipped);
+        }
         let (bad, latest_bad) = self.divert_bad().await?;
         let own = busy.saturating_sub(self.busy.iter().map(|(_, time)| *time).sum());
         self.busy.push((name.clone(), own));
@@ -116,6 +124,7 @@ impl Chain {
             bad,
             latest_bad,
             refused,
+            tallies,
             doubts: take(&mut self.scope.doubts),
             outputs,
             sections,
@@ -136,6 +145,7 @@ impl Chain {
         }
         for step in steps {
             let began = Instant::now();
+            self.scope.begin_step(Some(&events));
             events = step.run(events, &mut self.scope).await?;
             self.busy.extend(step.name().map(|name| (name, began.elapsed())));
         }

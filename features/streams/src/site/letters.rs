@@ -9,6 +9,7 @@ use crate::batch::{Batch, PartitionId, Place, Stamp, Unsendable};
 use crate::error::{Halt, Repair, StreamError};
 use crate::format::{Chunk, Gap, Repairs, Rewound, Round, Section, Tick};
 use crate::status::SetAside;
+use crate::steps::tallies::Tally;
 use crate::steps::{Doubt, Form, Holdings, Refusal, Remark};
 use crate::time::Millis;
 
@@ -229,6 +230,7 @@ pub(crate) struct Report {
     pub(crate) latest_bad: Vec<SetAside>,
     /// The events that are set aside, and have yet to be described and counted.
     pub(crate) refused: Vec<Refusal>,
+    pub(crate) tallies: Vec<Tally>,
     pub(crate) doubts: Vec<(String, Doubt, u64)>,
     pub(crate) outputs: Vec<Parcel>,
     pub(crate) sections: Vec<Section>,

@@ -107,7 +107,9 @@ impl StreamWorker {
     async fn run(&mut self, number: usize, tick: Tick, batches: Vec<Batch>) -> Result<(), Halt> {
         let (Share { kind, stage, watermark, .. }, began) =
             (&mut self.shares[number], Instant::now());
-        let outputs = stage.run(batch::merged(batches), tick, &mut self.chain.scope).await?;
+        let events = batch::merged(batches);
+        self.chain.scope.begin_step(events.as_ref());
+        let outputs = stage.run(events, tick, &mut self.chain.scope).await?;
         *watermark = tick.watermark;
         self.chain.pass_on(number + 1, tick, Some(outputs)).await?;
         let mut sections = Vec::new();

@@ -40,6 +40,8 @@ struct Load {
     batches: Vec<(Naming, Batch)>,
     /// The result for which the last attempt has failed, if one is to blame.
     refused: Option<Stamp>,
+    /// The column of the sink's key in which that has null.
+    null_key: Option<String>,
 }
 
 impl Actor for StreamWriter {
@@ -108,7 +110,13 @@ impl StreamWriter {
                     self.tell(Remark::Waits(reason, skippable));
                 }
                 Err(Halt::Stuck { reason, .. }) => {
-                    return Err(Halt::Stuck { reason, repair: skippable.map(Repair::SkipEvent) });
+                    return Err(match (skippable, load.null_key) {
+                        (Some(event), Some(column)) => Halt::Stuck {
+                            reason: self.post.locate(&event, &reason),
+                            repair: Some(Repair::SkipNullKeys { sink: sink.name(), column }),
+                        },
+                        (event, _) => Halt::Stuck { reason, repair: event.map(Repair::SkipEvent) },
+                    });
                 }
                 result => {
                     if failures > 0 {
@@ -141,6 +149,7 @@ impl StreamWriter {
             {
                 load.refused =
                     connection.refused_item().and_then(|it| load.stamps.get(start + it).cloned());
+                load.null_key = connection.null_key();
                 return Err(fault);
             }
             if last.checkpoint.is_some() {

@@ -22,6 +22,8 @@ pub(crate) enum Doubt {
     SentOnce,
     LongPartialSession,
     SharedObject,
+    FailedTimer,
+    FailedResult,
 }
 
 impl Doubt {
@@ -84,6 +86,12 @@ impl Doubt {
             }
             Self::SharedObject => {
                 "has one object in two places of a state, which are two objects after a restart or a failed call: store a copy, or keep it in one place and refer to it by its key or index"
+            }
+            Self::FailedTimer => {
+                "has set timers aside that failed, so their results are missing, and a key whose `wake` has failed gets no further one until its `handle` sets a timer: see the latest bad records for the cause, correct the code, and rewind the stream to get those results"
+            }
+            Self::FailedResult => {
+                "or a step after it has set results of windows or timers aside, which are therefore missing: see the latest bad records for the cause, correct the code, and rewind the stream to get those results"
             }
             Self::SentOnce => {
                 "has left late events out, because it sends each result once: raise `disorder`, or let it retract results, for which `lateness` must not be 0, and only declared stages, PostgreSQL with `upsert`, or `changes()` may follow it"

@@ -11,6 +11,7 @@ pub(crate) mod scope;
 #[cfg(feature = "serve")]
 pub(crate) mod served;
 pub(crate) mod table;
+pub(crate) mod tallies;
 pub(crate) mod watch;
 
 use std::collections::BTreeMap;

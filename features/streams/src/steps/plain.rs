@@ -78,6 +78,7 @@ impl<T: Wire + Clone> Step for Branch<T> {
         Box::pin(async {
             let mut copies: Batch = Box::new(typed_mut::<T>(&mut batch).clone());
             for step in &self.0 {
+                scope.begin_step(Some(&copies));
                 copies = step.run(copies, scope).await?;
             }
             Ok(batch)

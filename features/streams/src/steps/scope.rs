@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Doubt;
 use super::passages::Passages;
+use super::tallies::Tallies;
 use super::watch::Watch;
 use crate::batch::{Batch, Event, Place, Stamp};
 use crate::format::{Gap, Repairs};
@@ -39,6 +40,7 @@ pub(crate) struct Scope {
     pub(crate) bad: Vec<Refusal>,
     /// How often each doubt about a kind has come up in the current round.
     pub(crate) doubts: Vec<(String, Doubt, u64)>,
+    pub(crate) tallies: Tallies,
     pub(crate) passages: Passages,
     /// The event for which a decoder has asked to be tried again, and why.
     pub(crate) undecided: Option<(Stamp, String)>,
@@ -65,7 +67,19 @@ pub(crate) struct Refusal {
     pub(crate) event: String,
 }
 
+impl Refusal {
+    /// Whether an operator has asked for it.
+    pub(super) fn is_skipped(&self) -> bool {
+        self.reason == SKIPPED || self.reason.ends_with(SKIPPED_NULL_KEY)
+    }
+}
+
 impl Scope {
+    /// Notes that the next refusals are those of a handler or a step that gets these events.
+    pub(crate) fn begin_step(&mut self, events: Option<&Batch>) {
+        self.tallies.begin_step(events, self.bad.len());
+    }
+
     /// `event` is from [`text_if_unrecorded`].
     #[cold]
     pub(crate) fn set_aside(&mut self, stamp: &Stamp, event: String, reason: String) {
@@ -144,6 +158,8 @@ impl Scope {
 
 /// The reason for an event that an operator has set aside.
 pub(crate) const SKIPPED: &str = "it kept failing, and an operator has skipped it";
+pub(crate) const SKIPPED_NULL_KEY: &str =
+    "its key is null, and an operator has skipped such events";
 
 /// Returns an event as JSON if a timer has caused it. For the others, the reader still has the record.
 #[inline]

@@ -49,6 +49,7 @@ struct PostgresWriter {
     /// What `mobula_output` has, unless there is another writer.
     round: i64,
     refused_item: Option<usize>,
+    null_key: Option<String>,
     /// Whether text in a column of bytes still calls for a warning if it could be Base64.
     looks_for_base64: bool,
     warnings: Vec<String>,
@@ -125,6 +126,7 @@ impl Output for PostgresOutput {
                 delivered,
                 round,
                 refused_item,
+                null_key: None,
                 looks_for_base64,
                 warnings: Vec::new(),
             }) as _)
@@ -187,6 +189,10 @@ impl Writer for PostgresWriter {
         self.refused_item
     }
 
+    fn null_key(&self) -> Option<String> {
+        self.null_key.clone()
+    }
+
     fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.warnings)
     }
@@ -237,6 +243,7 @@ impl PostgresWriter {
             return refusal;
         };
         self.refused_item = Some(index);
+        self.null_key = self.table.null_key_of(items[index].0);
         refusal
     }
 

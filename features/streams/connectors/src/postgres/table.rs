@@ -158,6 +158,13 @@ impl PostgresTable {
             && self.columns.iter().any(|column| is_window(&column.name))
     }
 
+    /// Returns a column of the key for which the item has null.
+    pub(super) fn null_key_of(&self, item: &Item) -> Option<String> {
+        let fields = fields(str::from_utf8(&item.value).ok()?).ok()?;
+        let is_null = |name: &String| fields.iter().any(|it| it.0 == *name && it.1 == "null");
+        self.key().map(|column| column.name.clone()).find(is_null)
+    }
+
     pub(super) fn holds_bytes(&self) -> bool {
         self.columns.iter().any(|column| column.holds_bytes)
     }

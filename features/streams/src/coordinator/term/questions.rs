@@ -157,6 +157,9 @@ pub(super) fn advice(repair: Option<&Repair>, stream: &str) -> (Action, String) 
         Some(Repair::CheckStates { .. }) => {
             (Action::Skip, "sets the events aside that leave a state so, or find it so")
         }
+        Some(Repair::SkipNullKeys { .. }) => {
+            (Action::Skip, "sets that event aside, and all later ones with null in that column")
+        }
         Some(Repair::SkipBadRecords(_)) => (Action::Skip, "sets those that were read so far aside"),
         Some(Repair::ContinueAfter(_) | Repair::ForgetRounds) => {
             (Action::Accept, "continues, and may repeat output")

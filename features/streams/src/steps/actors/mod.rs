@@ -189,6 +189,7 @@ impl<A: StreamActor> KeyedActors<A> {
         let outputs_before = self.outputs.len();
         self.ctx.key = key;
         let call = Call { stamp, root, occasion: Occasion::Timer, text: "", logged: None };
+        scope.tallies.timers += 1;
         self.call(&call, scope, A::wake)?;
         // An overdue timer takes time even if it emits nothing, and the gap may be decades long.
         let used = (self.outputs.len() - outputs_before).max(usize::from(stamp != root));
