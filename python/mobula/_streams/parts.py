@@ -90,16 +90,16 @@ class Function:
             "decode": lambda record: function(record.encode("latin-1")),
             "encode": lambda event: str(_as_bytes(function(event)), "latin-1"),
             "filter": lambda event: bool(function(event)),
-            "flat_map": lambda event: _as_list(function(event)),
         }
         self.function, self.purpose, self.cursor = adapted.get(purpose, function), purpose, cursor
+        self.encode: Callable[[Any], str] = _encode_items if purpose == "flat_map" else marks.encode
 
     def each(self, events: Iterable[Any]) -> list[str]:
-        function, position, lines = self.function, self.cursor.numbers, []
+        function, encode, position, lines = self.function, self.encode, self.cursor.numbers, []
         for index, event in enumerate(events):
             position[0] = index
             try:
-                lines.append(marks.encode(function(event)))
+                lines.append(encode(function(event)))
             except Exception as error:
                 end_if_poisoned(error)
                 reason = f"the function of `{self.purpose}` has failed: {explained(error)}"
@@ -158,10 +158,11 @@ def _effect(key: str, time: int, value: Any, revision: int) -> Effect:
     return (Revision if revision else Effect)(key, time, value, revision)
 
 
-def _as_list(events: Any) -> list[Any]:
+def _encode_items(events: Any) -> str:
+    """Encodes each item when it comes, since a generator may change it and yield it again."""
     if isinstance(events, (str, bytes, dict)):
         raise TypeError(f"it must return or yield events, not a single {type(events).__name__}")
-    return list(events)
+    return f"[{','.join(map(marks.encode, events))}]"
 
 
 def _as_bytes(value: Any) -> Any:
