@@ -25,7 +25,9 @@ def clicked_items(folder: Path) -> streams.Stream:
 
 def top_items(clicked: streams.Stream) -> streams.Stream:
     """Every five minutes, ranks the items of each category by their clicks in the last hour."""
-    hours = clicked.group_by("category", "item").hopping(timedelta(hours=1), every=timedelta(minutes=5))
+    # An item that the table lacks has no category, and the key of `top_items` needs one.
+    known = clicked.filter(lambda click: click["category"] is not None)
+    hours = known.group_by("category", "item").hopping(timedelta(hours=1), every=timedelta(minutes=5))
     popular = hours.aggregate(clicks=count(), users=count_distinct("user_id"))
     return popular.group_by("category").top(10, by="clicks")
 
