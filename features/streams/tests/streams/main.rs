@@ -6,6 +6,7 @@ mod changes;
 mod cluster;
 mod declared;
 mod deploys;
+mod failures;
 mod files;
 mod generated;
 mod kills;
