@@ -88,7 +88,7 @@ pub fn streams(args: &StreamsArgs) -> Result<String, Box<dyn Error>> {
             })
         }
         Some(Command::Reset { target, source, to }) => {
-            let effect = format!("has moved {source}");
+            let effect = format!("has moved {source}, and records that it reads again count twice");
             request(target, &effect, async |stream| stream.reset(source, *to).await)
         }
     }

@@ -91,6 +91,12 @@ pub(crate) struct History {
     /// The identity of each source, which shows when it has been recreated under the same name.
     #[serde(default)]
     pub(crate) identities: BTreeMap<String, String>,
+    /// The rest of each identity, from its first tab on. Earlier versions would take that for another source.
+    #[serde(default)]
+    pub(crate) identity_details: BTreeMap<String, String>,
+    /// Where the last rewind has begun to read early, with the offset and the time that it was asked for.
+    #[serde(default)]
+    pub(crate) early_starts: Vec<(PartitionId, u64, Millis)>,
 }
 
 /// Where a source continues if it comes back into the definition.

@@ -14,6 +14,7 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The cause for a source that its server has replaced.
 pub(crate) const CREATED_ANEW: &str = "it was deleted and created anew";
+const REPETITION: &str = ", so that records which were read before count twice";
 
 /// Where a stream begins that has never read its source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,16 +80,21 @@ impl fmt::Display for Place {
     }
 }
 
-/// Returns the fault of a reader that cannot continue at its position.
-pub(crate) fn records_lost(cause: &str) -> Fault {
+/// Returns the fault of a reader that cannot continue at its position. `goes_back` says that the oldest record
+/// lies before that position.
+pub(crate) fn records_lost(cause: &str, goes_back: bool) -> Fault {
+    let effect = if goes_back { REPETITION } else { "" };
     Fault::permanent(format!(
-        "{cause}: to continue with the oldest record that is left, set the option `auto.offset.reset` to `earliest`"
+        "{cause}: to continue with the oldest record that is left{effect}, set the option `auto.offset.reset` to `earliest`"
     ))
 }
 
 /// Returns the warning of a reader that continues although records are lost.
-pub(crate) fn records_passed(cause: &str) -> String {
-    format!(
-        "{cause}, and the stream continues with the oldest record that is left: to avoid such a gap, raise the retention, or give a new stream a later `start`"
-    )
+pub(crate) fn records_passed(cause: &str, goes_back: bool) -> String {
+    let effect = if goes_back {
+        REPETITION
+    } else {
+        ": to avoid such a gap, raise the retention, or give a new stream a later `start`"
+    };
+    format!("{cause}, and the stream continues with the oldest record that is left{effect}")
 }

@@ -65,7 +65,8 @@ pub trait Input: Send + Sync + 'static {
     }
 
     /// Returns what tells the source from a later one of the same name, if anything does. It fails with
-    /// [`replaced`] if an earlier answer does not fit any more. This must not block its thread.
+    /// [`replaced`] if an earlier answer does not fit any more. A running stream asks again from time to time.
+    /// An earlier answer may lack what followed its first tab. This must not block its thread.
     fn identify<'a>(&'a self, _earlier: Option<&'a str>) -> Outcome<'a, Option<String>> {
         Box::pin(async { Ok(None) })
     }

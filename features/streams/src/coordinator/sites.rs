@@ -265,5 +265,6 @@ fn plan(name: &str, graph: &Graph, cores: &[usize], partitions: &[u32], store: &
         former_until: history.former_until.unwrap_or(0),
         rewound: history.rewound,
         unread_from: history.unread_from.clone(),
+        early_starts: history.early_starts.clone(),
     }
 }

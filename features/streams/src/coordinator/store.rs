@@ -1,5 +1,6 @@
 //! The history of a stream, in memory and in the journal.
 
+mod identities;
 mod sources;
 mod stages;
 

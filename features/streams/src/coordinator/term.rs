@@ -148,7 +148,9 @@ impl Term {
                         .source(&source)
                         .is_some_and(|it| it.input.tolerates_loss()) =>
                 {
-                    let warning = format!("{reason}, and the stream reads it from its start");
+                    let warning = format!(
+                        "{reason}, and the stream reads it from its start, so that records which were read before count twice"
+                    );
                     store.warnings.add(&self.shared.name, warning);
                     store.reset_source(&source, Vec::new()).await
                 }
@@ -201,7 +203,7 @@ impl Term {
         // Their callers ask again, and so reach whoever can answer.
         self.parked.clear();
         if result.is_ok() && shared.leaving.initialized() {
-            return store.identify_sources(&shared.graph).await;
+            return store.identify_sources(shared.graph.clone()).await;
         }
         result
     }
@@ -214,6 +216,9 @@ impl Term {
             attempt.sites.partitions.clone(),
             &is_hurried
         ));
+        let graph = self.shared.graph.clone();
+        let ask_again = |store: &Store| store.identities_after(DISCOVERY_INTERVAL, graph.clone());
+        let mut identities = pin!(ask_again(attempt.store));
         let mut published = Instant::now();
         let mut closing_since = None;
         loop {
@@ -262,6 +267,10 @@ impl Term {
                 heard = attempt.listen(pause) => heard?,
                 _ = self.questions.recv_many(&mut questions, READS_MAX) => {}
                 () = &mut growth, if is_open => attempt.is_closing = true,
+                found = &mut identities => {
+                    attempt.store.history.note_identities(found);
+                    identities.set(ask_again(attempt.store));
+                }
             }
             for question in questions {
                 self.take_question(

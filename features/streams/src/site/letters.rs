@@ -32,6 +32,8 @@ pub(crate) struct Plan {
     pub(crate) rewound: Option<Rewound>,
     /// The offsets from which records have output even after a quiet rewind.
     pub(crate) unread_from: Option<Vec<(PartitionId, u64)>>,
+    /// Before these offsets, a rewound stream takes only the events from these times on.
+    pub(crate) early_starts: Vec<(PartitionId, u64, Millis)>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

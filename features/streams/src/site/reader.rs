@@ -258,7 +258,11 @@ impl StreamReader {
         let unread_from = unread.map_or(u64::MAX, |all| {
             all.iter().find(|(id, _)| *id == chunk.partition).map_or(0, |(_, offset)| *offset)
         });
+        let early_start = post.plan.early_starts.iter().find(|(id, ..)| *id == chunk.partition);
         run.review(|stamp, record| {
+            if early_start.is_some_and(|(_, end, from)| stamp.offset < *end && stamp.time < *from) {
+                return false;
+            }
             let (time, mut missed_by) = (stamp.time, lateness.missed_by(stamp.time));
             // A quiet rewind must not hide what follows from a new record, which would have been late without it.
             if stamp.offset >= unread_from && time <= quiet_until {

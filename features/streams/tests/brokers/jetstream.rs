@@ -69,6 +69,39 @@ impl Server {
         }
     }
 
+    async fn restart(&mut self) {
+        self.process.end();
+        let port = self.url.rsplit(':').next().unwrap();
+        self.process = start_process(self.folder.path(), port).unwrap();
+        let options = ConnectOptions::with_user_and_password("me".into(), "secret".into());
+        let client = eventually(async || Box::pin(options.clone().connect(&self.url)).await).await;
+        self.context = jetstream::new(client);
+        self.config().await;
+    }
+
+    /// Before August 2026, the server reports another time of creation after these steps.
+    async fn edit_between_restarts(&mut self) {
+        self.restart().await;
+        let config = self.config().await;
+        let edited = Config { max_consumers: config.max_consumers.max(99) + 1, ..config };
+        self.context.update_stream(edited).await.unwrap();
+        self.restart().await;
+    }
+
+    async fn create_anew(&self) {
+        let config = self.config().await;
+        self.context.delete_stream("SHOP").await.unwrap();
+        self.context.create_stream(config).await.unwrap();
+    }
+
+    async fn config(&self) -> Config {
+        eventually(async || self.context.get_stream("SHOP").await)
+            .await
+            .cached_info()
+            .config
+            .clone()
+    }
+
     async fn purge_before(&self, sequence: u64) {
         self.context.get_stream("SHOP").await.unwrap().purge().sequence(sequence).await.unwrap();
     }
@@ -118,9 +151,13 @@ async fn expired_messages_and_a_replaced_stream_are_passed_only_on_request() {
     assert!(server.input("SHOP", &[]).complete_from(5).await.unwrap() > 1_735_689_600_000);
     for (position, cause) in [("2", "messages 2 to 3 have expired"), ("9", "replaced")] {
         let mut reader = open(&server.input("SHOP", &[]), Some(position)).await;
-        assert!(fault_with(&mut *reader, cause).await.is_permanent());
+        let (fault, repeats) = (fault_with(&mut *reader, cause).await, position == "9");
+        assert!(fault.is_permanent());
+        assert_eq!(fault.to_string().contains("count twice"), repeats);
         let input = server.input("SHOP", &[("auto.offset.reset", "earliest")]);
-        assert_eq!(texts(&read(&mut *open(&input, Some(position)).await, 0, 0).await), ["d"]);
+        let mut reader = open(&input, Some(position)).await;
+        assert_eq!(texts(&read(&mut *reader, 0, 0).await), ["d"]);
+        assert_eq!(reader.take_warnings().concat().contains("count twice"), repeats);
     }
 }
 
@@ -133,12 +170,51 @@ async fn a_stream_that_was_created_anew_is_told_from_the_old_one() {
     assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["a"]);
     assert_eq!(input.identify(identity.as_deref()).await.unwrap(), identity);
 
-    let config = server.context.get_stream("SHOP").await.unwrap().cached_info().config.clone();
-    server.context.delete_stream("SHOP").await.unwrap();
-    server.context.create_stream(config).await.unwrap();
+    server.create_anew().await;
     server.send("shop.paid", ["b", "c"]).await;
     assert!(input.identify(identity.as_deref()).await.unwrap_err().to_string().contains("anew"));
     assert!(fault_with(&mut *reader, "created anew").await.is_permanent());
+}
+
+#[tokio::test]
+async fn a_stream_that_was_restarted_and_edited_is_the_same() {
+    let Some(mut server) = Server::start().await else { return };
+    let input = server.input("SHOP", &[]);
+    let identify = async |earlier: Option<&str>| input.identify(earlier).await.unwrap().unwrap();
+    let empty = identify(None).await;
+    server.send("shop.paid", ["a", "b"]).await;
+    let (filled, mut reader) = (identify(Some(&empty)).await, open(&input, None).await);
+    assert_eq!(texts(&read(&mut *reader, 0, 2).await), ["a", "b"]);
+    server.edit_between_restarts().await;
+    server.send("shop.paid", ["c"]).await;
+    assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["c"]);
+    // Version 0.5.0 has stored only the time of creation.
+    for earlier in [&empty, &filled, filled.split('\t').next().unwrap()] {
+        identify(Some(earlier)).await;
+    }
+    // No message is left from before the restarts.
+    server.purge_before(3).await;
+    identify(Some(&filled)).await;
+}
+
+#[tokio::test]
+async fn a_new_stream_is_noticed_while_it_is_empty_and_after_it_was_edited() {
+    let Some(mut server) = Server::start().await else { return };
+    let input = server.input("SHOP", &[]);
+    let is_new = async |earlier: &str| {
+        input.identify(Some(earlier)).await.is_err_and(|it| it.to_string().contains("anew"))
+    };
+    let empty = input.identify(None).await.unwrap().unwrap();
+    server.send("shop.paid", ["a", "b"]).await;
+    let filled = input.identify(None).await.unwrap().unwrap();
+    server.create_anew().await;
+    assert!(is_new(&filled).await);
+    server.send("shop.paid", ["c", "d", "e"]).await;
+    for earlier in [&empty, &filled, filled.split('\t').next().unwrap()] {
+        assert!(is_new(earlier).await, "{earlier}");
+    }
+    server.edit_between_restarts().await;
+    assert!(is_new(&filled).await);
 }
 
 #[tokio::test]

@@ -164,3 +164,15 @@ async fn a_rewind_withholds_the_window_that_it_cuts() {
     let counts: Vec<_> = out.at_least::<Sent>(4).await.iter().map(|it| (it.1, it.2)).collect();
     assert_eq!(counts, [(0, 10), (10, 10), (20, 10), (20, 10)]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewind_sends_whole_windows_although_the_events_are_ahead_of_the_broker() {
+    // The broker's timestamp of a record is its offset, so each event is 4 ms ahead.
+    let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
+    topic.push(0, of_a((4..=31).map(|time| (time, 1))));
+    let node = start(folder.path(), shops::<Shop>(&topic, &out)).await;
+    out.at_least::<Sent>(3).await;
+    node.stream(NAME).rewind(20, Rewind::Repeat).await.unwrap();
+    let counts: Vec<_> = out.at_least::<Sent>(4).await.iter().map(|it| (it.1, it.2)).collect();
+    assert_eq!(counts, [(0, 6), (10, 10), (20, 10), (20, 10)]);
+}

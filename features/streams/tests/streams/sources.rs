@@ -82,7 +82,7 @@ async fn what_was_handled_before_a_source_was_replaced_stays_in_the_state() {
     let node = start(folder.path(), stream.checkpoint_interval(Duration::from_hours(1))).await;
     out.at_least::<i64>(1).await;
     topic.0.lock().is_replaced = true;
-    assert_reason(&node, Stuck, &["created anew"]).await;
+    assert_reason(&node, Stuck, &["created anew", "count twice"]).await;
     topic.0.lock().partitions[0].clear();
     topic.push(0, [(3, "a", 10)]);
     topic.close();

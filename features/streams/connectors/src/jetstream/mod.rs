@@ -1,5 +1,6 @@
 //! A stream of NATS JetStream as one partition, whose offsets are its sequence numbers.
 
+mod identity;
 mod pull;
 mod sequences;
 mod settings;
@@ -13,6 +14,7 @@ use mobula_actors::Fault;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+use self::identity::identify;
 use self::pull::{Batch, Puller};
 use self::settings::Settings;
 use crate::broker::{ANSWER_LIFETIME, Place, Start};
@@ -43,9 +45,7 @@ impl Input for JetStreamInput {
     }
 
     fn identify<'a>(&'a self, earlier: Option<&'a str>) -> Outcome<'a, Option<String>> {
-        Box::pin(
-            async move { pull::identify(self.0.connect().await?.cached_info(), earlier).map(Some) },
-        )
+        Box::pin(async move { identify(self.0.connect().await?.cached_info(), earlier).map(Some) })
     }
 
     fn tolerates_loss(&self) -> bool {

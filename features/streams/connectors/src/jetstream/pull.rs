@@ -13,10 +13,11 @@ use mobula_actors::Fault;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
+use super::identity::identify;
 use super::sequences;
 use super::settings::Settings;
-use crate::broker::{CREATED_ANEW, Place, SILENCE_MAX, records_lost, records_passed};
-use crate::{Record, check_size, replaced};
+use crate::broker::{Place, SILENCE_MAX, records_lost, records_passed};
+use crate::{Record, check_size};
 
 /// The size that a batch aims at, and the least and the greatest number of messages that it asks for.
 const BATCH_BYTES: usize = 4 << 20;
@@ -169,9 +170,9 @@ impl Puller {
         };
         let is_backlog = needed < first && Some(first) <= self.backlog_end;
         if !is_backlog && !self.settings.tolerates_loss() {
-            return Err(records_lost(&cause));
+            return Err(records_lost(&cause, needed > end));
         }
-        self.warnings.push(records_passed(&cause));
+        self.warnings.push(records_passed(&cause, needed > end));
         self.needed = Some(first);
         if needed > end {
             self.next = None;
@@ -204,15 +205,6 @@ impl Cursor {
         // A server may answer with nothing for a moment, although it has announced messages.
         let is_at_end = mem::replace(&mut self.pending, pending) == 0 && records.is_empty();
         Ok(Batch { ended_at: is_at_end.then_some(asked_at), records, pending, ..Batch::default() })
-    }
-}
-
-/// Implements [`Input::identify`](crate::Input::identify) with the time at which a stream was created.
-pub(super) fn identify(stream: &Info, earlier: Option<&str>) -> Result<String, Fault> {
-    let created = stream.created.unix_timestamp_nanos().to_string();
-    match earlier.is_none_or(|earlier| earlier == created) {
-        true => Ok(created),
-        false => Err(replaced(CREATED_ANEW)),
     }
 }
 

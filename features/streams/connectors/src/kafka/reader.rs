@@ -166,10 +166,10 @@ impl KafkaReader {
         };
         let is_backlog = next < oldest && Some(oldest) <= lane.backlog_end;
         if !is_backlog && !self.input.resets {
-            return Err(records_lost(&cause));
+            return Err(records_lost(&cause, next >= oldest));
         }
         lane.next = Some(oldest);
-        self.warnings.push(records_passed(&cause));
+        self.warnings.push(records_passed(&cause, next >= oldest));
         Ok(())
     }
 

@@ -9,14 +9,12 @@
 use std::collections::{BTreeMap, HashMap};
 
 use mobula_connectors::Position;
-use tokio::time::timeout;
 
 use super::Store;
 use crate::batch::PartitionId;
 use crate::error::{Halt, Repair};
 use crate::format::{History, Parked, Section};
 use crate::graph::Graph;
-use crate::limits::STOP_TIMEOUT;
 use crate::time::age;
 
 /// The positions of the partitions of each source, by its name.
@@ -110,9 +108,9 @@ impl Store {
             let (name, is_read) = (input.name(), usize::from(slot) < history.sources_read);
             let halt = |fault| Halt::of(&name, &fault);
             let has_position = is_read || history.starts.contains_key(&name);
-            let earlier = history.identities.get(&name).filter(|_| has_position);
-            let identity = input.identify(earlier.map(String::as_str)).await.map_err(halt)?;
-            history.identities.extend(identity.map(|identity| (name.clone(), identity)));
+            let earlier = history.identity(&name).filter(|_| has_position);
+            let identity = input.identify(earlier.as_deref()).await.map_err(halt)?;
+            history.note_identities(identity.map(|identity| (name.clone(), identity)));
             let outage = history.checkpoint.taken_at.filter(|_| is_read).map(age);
             if input.outage_max().is_some_and(|longest| outage > Some(longest)) {
                 let remedy = "rewind the stream if rows were deleted meanwhile, or state the topic's `delete.retention.ms` as an option";
@@ -128,24 +126,6 @@ impl Store {
             }
         }
         Ok(())
-    }
-
-    /// Asks the sources again what tells them from later ones, since they may have been empty at the start. One
-    /// that does not answer in time keeps its earlier answer.
-    pub(in crate::coordinator) async fn identify_sources(
-        &mut self,
-        graph: &Graph,
-    ) -> Result<(), Halt> {
-        let identities = &mut self.history.identities;
-        for input in graph.sources.iter().map(|source| &source.input) {
-            let Some(earlier) = identities.get_mut(&input.name()) else { continue };
-            if let Ok(Ok(Some(identity))) =
-                timeout(STOP_TIMEOUT, input.identify(Some(earlier))).await
-            {
-                *earlier = identity;
-            }
-        }
-        if identities.is_empty() { Ok(()) } else { self.save().await }
     }
 
     /// Lets the stream go on without a source, and keeps its positions.

@@ -4,22 +4,23 @@ use mobula_actors::Fault;
 use mobula_connectors::Position;
 
 use super::Term;
+use crate::batch::PartitionId;
 use crate::coordinator::attempt::Attempt;
 use crate::coordinator::reads::{READS_MAX, Read, Standby};
 use crate::coordinator::store::{Starts, Store};
 use crate::error::{Halt, Repair, StreamError};
-use crate::graph::Graph;
+use crate::graph::{Graph, SourceSpec};
+use crate::limits::FUTURE_MAX;
 use crate::protocol::{Action, Answer, Question, Rewind};
 use crate::status::StreamState;
-use crate::time::Millis;
+use crate::time::{Millis, millis};
 
 /// A request that needs the attempt to end.
 pub(super) enum Order {
     /// Without a repair, the stream only tries again.
     Repair(Option<Repair>, Answer<()>),
     Rewind {
-        starts: Starts,
-        time: Millis,
+        beginning: Beginning,
         output: Rewind,
         reply: Answer<()>,
     },
@@ -28,6 +29,15 @@ pub(super) enum Order {
         positions: Vec<(u32, Position)>,
         reply: Answer<()>,
     },
+}
+
+/// Where a rewound stream begins.
+pub(super) struct Beginning {
+    starts: Starts,
+    /// The source and the number of each partition that begins early, with the offset and the time asked for.
+    early: Vec<(usize, u16, u64, Millis)>,
+    /// From this time on, the stream gets all events.
+    complete_from: Millis,
 }
 
 impl Term {
@@ -66,9 +76,7 @@ impl Term {
             }
             Question::Rewind { time, output, reply } => {
                 match starts_at(&self.shared.graph, time).await {
-                    Ok((starts, time)) => {
-                        self.order = Some(Order::Rewind { starts, time, output, reply })
-                    }
+                    Ok(beginning) => self.order = Some(Order::Rewind { beginning, output, reply }),
                     Err(error) => reply.send(Err(error)),
                 }
             }
@@ -85,7 +93,7 @@ impl Term {
         let reply = match order {
             Order::Repair(None, reply) => reply,
             Order::Repair(Some(repair), reply) => store.repair(&repair).await.map(|()| reply)?,
-            Order::Rewind { starts, time, output, reply } => {
+            Order::Rewind { beginning, output, reply } => {
                 if let Err(halt) = store.check_sources(&self.shared.graph) {
                     let why = halt.reason();
                     reply.send(Err(StreamError::Invalid(format!("that would not help: {why}"))));
@@ -93,8 +101,14 @@ impl Term {
                 }
                 (self.lags, self.standby) = (None, None);
                 *self.shared.old_workers.lock() = None;
-                let missed_until = missed_until(&self.shared.graph, time);
+                let Beginning { starts, early, complete_from } = beginning;
+                let missed_until = missed_until(&self.shared.graph, complete_from);
                 store.note_unread(&self.shared.graph).await?;
+                let slots = store.slots(&self.shared.graph);
+                let early = early.into_iter().map(|(source, number, end, time)| {
+                    (PartitionId { source: slots[source], number }, end, time)
+                });
+                store.history.early_starts = early.collect();
                 store.rewind(starts, missed_until, output == Rewind::Quiet).await.map(|()| reply)?
             }
             Order::Reset { source, positions, reply } => {
@@ -170,9 +184,10 @@ pub(super) fn advice(repair: Option<&Repair>, stream: &str) -> (Action, String) 
             Action::Accept,
             "continues without it and its records that wait, and keeps the state and its position",
         ),
-        Some(Repair::ResetSource(_)) => {
-            (Action::Accept, "reads that source from its start, and keeps the state")
-        }
+        Some(Repair::ResetSource(_)) => (
+            Action::Accept,
+            "reads that source from its start, and keeps the state, so that records which were read before count twice",
+        ),
     };
     (action, format!("`mobula streams {} {stream}` {effect}", format!("{action:?}").to_lowercase()))
 }
@@ -200,18 +215,28 @@ fn missed_until(graph: &Graph, time: Millis) -> Option<Millis> {
     (time > graph.output_from).then(|| time - 1)
 }
 
-/// Returns the positions from which a rewound stream reads, and the time from which it then gets all records.
-/// History before `then` is read whole.
-async fn starts_at(graph: &Graph, time: Millis) -> Result<(Starts, Millis), StreamError> {
-    let (mut starts, mut complete_from) = (Starts::new(), time);
-    for source in graph.sources.iter().filter(|source| source.timing.span.end == Millis::MAX) {
-        let name = source.input.name();
-        let positions = source.input.positions_at(time).await.map_err(refusal_of(&name))?;
-        let own = source.input.complete_from(time).await.map_err(refusal_of(&name))?;
-        complete_from = complete_from.max(own);
-        starts.insert(name, positions);
+/// Returns where a rewound stream begins. History before `then` is read whole.
+///
+/// A broker finds records by its own timestamps, and the time in an event may be ahead of those. So a source
+/// whose events state their time begins earlier, and its readers drop the events from before the time.
+async fn starts_at(graph: &Graph, time: Millis) -> Result<Beginning, StreamError> {
+    let mut beginning = Beginning { starts: Starts::new(), early: Vec::new(), complete_from: time };
+    let live = graph.sources.iter().enumerate().filter(|(_, it)| it.timing.span.end == Millis::MAX);
+    for (source, SourceSpec { input, timing, .. }) in live {
+        let (name, lead) = (input.name(), if timing.is_timed { millis(FUTURE_MAX) } else { 0 });
+        let early = time.saturating_sub(lead).max(0);
+        let positions = input.positions_at(early).await.map_err(refusal_of(&name))?;
+        for (number, position) in input.positions_at(time).await.map_err(refusal_of(&name))? {
+            let end = input.offset_after(&position).filter(|_| timing.is_timed);
+            beginning.early.extend(end.map(|end| (source, number as u16, end, time)));
+        }
+        let oldest = input.complete_from(early).await.map_err(refusal_of(&name))?;
+        if oldest > early {
+            beginning.complete_from = beginning.complete_from.max(oldest + lead);
+        }
+        beginning.starts.insert(name, positions);
     }
-    Ok((starts, complete_from))
+    Ok(beginning)
 }
 
 fn refusal_of(source: &str) -> impl Fn(Fault) -> StreamError {
