@@ -73,13 +73,15 @@ def read_csv(
     missing: str | Sequence[str] | None = None,
     types: Any = None,
     keep_text: str | Sequence[str] = (),
+    trim: bool | None = None,
 ) -> Pipeline:
     """Reads tables of text. What is not stated is detected, and a doubt names the option that settles it.
 
     `header` says whether the first row after `skip_lines` names the columns, and `names` replaces those
     names. `quote` is `None` if quotes are ordinary text. `decimal` is `.` or `,`. The texts in `missing`
     become null in every column. `types` is a schema or a dictionary such as `{"zip": str}`; a cell that does
-    not fit makes a bad row. The columns in `keep_text` stay text.
+    not fit makes a bad row. The columns in `keep_text` stay text. With `trim=True`, the spaces around a
+    cell are dropped; by default they stay, with a note if each separator of a row is followed by one.
 
         mobula.read_csv("sales/", separator=";", encoding="cp1251", missing=["", "-"], types={"count": int})
     """
@@ -92,6 +94,8 @@ def read_csv(
             raise ValueError(f"`{name}` must be a single character")
     if not isinstance(header, (bool, type(None))):
         raise TypeError("`header` must be True or False; `skip_lines` skips the lines above it")
+    if not isinstance(trim, (bool, type(None))):
+        raise TypeError("`trim` must be True or False")
     options = {
         "separator": separator,
         "header": header,
@@ -103,6 +107,9 @@ def read_csv(
         "missing": _listed(missing),
         "types": None if types is None else _attached_types(types),
     }
+    if trim is not None:
+        # Nodes of an earlier release refuse an option that they do not know.
+        options["trim"] = trim
     return _read("Csv", path, columns, options, keep_text)
 
 

@@ -207,6 +207,7 @@ impl Detection<'_> {
                 separator: *separator,
                 quote: options.quote,
                 is_lenient: options.first_rules,
+                trims: options.trim,
             },
             last_skipped_line: skipped.checked_sub(1).map_or(0, |last| rows[last].0),
             header_line,

@@ -17,6 +17,8 @@ pub(crate) struct Dialect {
     pub(crate) quote: Quote,
     /// Text after a closing quote joins its cell, and all line breaks become LF.
     pub(crate) is_lenient: bool,
+    /// The spaces around a cell are dropped, so its opening quote may follow some.
+    pub(crate) trims: bool,
 }
 
 /// The rows of a segment that have some text in them.
@@ -130,10 +132,10 @@ impl Splitter<'_> {
             let mut end = self.marks.next().unwrap_or(bytes.len());
             let mut mark = bytes.get(end).copied();
             if mark != quote || mark.is_none() {
-                self.found.cells.push(start as u32..end as u32);
+                self.add_plain(start..end);
             } else {
-                end =
-                    if end == start { self.split_quoted(start)? } else { self.split_plain(start) };
+                let opens = self.trimmed(start..end).is_empty();
+                end = if opens { self.split_quoted(end)? } else { self.split_plain(start) };
                 mark = bytes.get(end).copied();
             }
             if mark != Some(self.dialect.separator) {
@@ -146,8 +148,24 @@ impl Splitter<'_> {
     /// Adds a cell in which quotes are ordinary characters, and returns its end.
     fn split_plain(&mut self, start: usize) -> usize {
         let end = self.cell_end();
-        self.found.cells.push(start as u32..end as u32);
+        self.add_plain(start..end);
         end
+    }
+
+    #[inline]
+    fn add_plain(&mut self, range: Range<usize>) {
+        let Range { start, end } = self.trimmed(range);
+        self.found.cells.push(start as u32..end as u32);
+    }
+
+    #[inline]
+    fn trimmed(&self, range: Range<usize>) -> Range<usize> {
+        if !self.dialect.trims {
+            return range;
+        }
+        let text = self.source[range.clone()].trim_start_matches(' ');
+        let start = range.end - text.len();
+        start..start + text.trim_end_matches(' ').len()
     }
 
     fn cell_end(&mut self) -> usize {
@@ -171,7 +189,8 @@ impl Splitter<'_> {
             }
         };
         let end = self.cell_end();
-        let (inner, rest) = (&self.source[start + 1..close], &self.source[close + 1..end]);
+        let inner = &self.source[start + 1..close];
+        let rest = &self.source[self.trimmed(close + 1..end)];
         if has_breaks {
             self.line += line_breaks(inner.as_bytes());
         }
@@ -207,7 +226,7 @@ impl Splitter<'_> {
 
     /// Notes what is wrong with a row, and returns whether it counts.
     fn inspect(&mut self, row: Record, range: Range<usize>) -> Result<bool, TableError> {
-        let (raw, Dialect { separator, quote, is_lenient }) =
+        let (raw, Dialect { separator, quote, is_lenient, .. }) =
             (&self.source[range.clone()], self.dialect);
         let has_lines = self.line > row.line;
         let damaged_bytes = self.damage.partition_point(|at| *at < range.end);

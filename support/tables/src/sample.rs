@@ -96,7 +96,8 @@ impl Sample {
     }
 
     fn of(head: &Segment, is_cut: bool, separator: u8, options: &Options) -> Self {
-        let dialect = Dialect { separator, quote: options.quote, is_lenient: true };
+        let dialect =
+            Dialect { separator, quote: options.quote, is_lenient: true, trims: options.trim };
         let mut records = Records::of(head.place.with(head.bytes.clone()), dialect);
         let mut fault = records.failure.take();
         if options.first_rules && !records.flaws.is_empty() {

@@ -12,6 +12,7 @@ use crate::error::TableError;
 use crate::limits::SEGMENT_BYTES;
 use crate::marks::line_breaks;
 use crate::options::Options;
+use crate::records::Dialect;
 
 /// The segments of a text: whole rows of about [`SEGMENT_BYTES`] together.
 ///
@@ -34,8 +35,8 @@ pub struct Segments<R> {
     /// Where the text starts in the file, if it has the same bytes.
     origin: Option<u64>,
     pub(crate) charset: Charset,
-    /// The separator and the quote, if line breaks can be inside of cells.
-    pub(crate) quoting: Option<(u8, u8)>,
+    /// How cells are delimited, if line breaks can be inside of them.
+    pub(crate) quoting: Option<Dialect>,
     row_bytes_max: usize,
 }
 
@@ -325,11 +326,13 @@ enum Spot {
 /// Reports the ranges of a text that are outside of quotations, and returns the spot at its end.
 fn walk(
     text: &[u8],
-    quoting: Option<(u8, u8)>,
+    quoting: Option<Dialect>,
     mut spot: Spot,
     mut unquoted: impl FnMut(Range<usize>),
 ) -> Spot {
-    let Some((separator, quote)) = quoting else {
+    let Some((Dialect { separator, trims, .. }, quote)) =
+        quoting.and_then(|it| Some((it, it.quote.byte()?)))
+    else {
         unquoted(0..text.len());
         return spot;
     };
@@ -343,7 +346,8 @@ fn walk(
         let end = memchr(quote, &text[start..]).map_or(text.len(), |at| start + at);
         if spot != Spot::Quoted && end > start {
             unquoted(start..end);
-            spot = after(text[end - 1]);
+            let counts = |byte: &u8| !trims || *byte != b' ' || *byte == separator;
+            spot = text[start..end].iter().copied().rfind(counts).map_or(spot, after);
         }
         spot = match spot {
             _ if end == text.len() => return spot,

@@ -78,7 +78,7 @@ impl<R: Read> Table<R> {
             length *= 2;
         };
         let shape = Shape::of(&head, head.bytes.len() == length, wanted, options)?;
-        segments.quoting = options.quote.byte().map(|quote| (shape.dialect.separator, quote));
+        segments.quoting = Some(shape.dialect);
         Ok(Self {
             segments,
             notation: Notation(Arc::new(shape)),

@@ -63,6 +63,12 @@ impl Pipeline {
         })
     }
 
+    /// States whether the spaces around a cell are dropped, as in a file with `, ` between its cells. Those inside
+    /// of quotes stay. By default text keeps its spaces, and the report has a note if a file seems to be such.
+    pub fn trim(self, trims: bool) -> Self {
+        self.csv_option("trim", |it| (it.table.trim, it.states_trim) = (trims, true))
+    }
+
     /// Sets the encoding by a name such as `shift_jis` or `cp1251`. It also applies to JSON lines and to text.
     pub fn encoding(self, name: &str) -> Self {
         match name.parse() {

@@ -98,6 +98,7 @@ struct TextOptions {
     decimal: Option<char>,
     missing: Option<Vec<String>>,
     encoding: Option<String>,
+    trim: Option<bool>,
     /// A file with an Arrow stream that has the columns whose types are stated.
     types: Option<PathBuf>,
 }
@@ -200,6 +201,7 @@ impl TextOptions {
         let pipeline = self.decimal.into_iter().fold(pipeline, Pipeline::decimal);
         let pipeline = self.missing.into_iter().fold(pipeline, Pipeline::missing);
         let pipeline = self.encoding.as_deref().into_iter().fold(pipeline, Pipeline::encoding);
+        let pipeline = self.trim.into_iter().fold(pipeline, Pipeline::trim);
         let types = self.types.as_deref().map(schema_in).transpose()?;
         let fields = types.iter().flat_map(|schema| schema.fields());
         Ok(fields

@@ -192,3 +192,33 @@ async fn a_note_says_that_integers_beyond_64_bits_are_rounded() {
         assert_eq!(notes.iter().filter(|it| it.contains("beyond 64 bits")).count(), note_count);
     }
 }
+
+#[tokio::test]
+async fn spaces_after_separators_have_a_note_unless_trim_is_stated() {
+    let folder = Folder::new();
+    let file = folder.write("a.csv", "id, shop\n1,mill\n2, bakery\n");
+    for (trim, shop, notes) in
+        [(None, "2| bakery", 1), (Some(false), "2| bakery", 0), (Some(true), "2|bakery", 0)]
+    {
+        let out = Folder::new();
+        let report = out.run(trim.into_iter().fold(Pipeline::csv(&file), Pipeline::trim)).await;
+        let found = report.unwrap().notes;
+        assert_eq!(out.lines().await, ["1|mill", shop]);
+        assert_eq!(found.len(), notes, "{found:?}");
+        assert!(found.iter().all(|it| it.ends_with("the column `shop`; set `trim`")));
+    }
+    for text in ["id, count\n1, 2\n", "id,shop,town\n1, mill,Rome\n"] {
+        let report = Folder::new().run(Pipeline::csv(folder.write("b.csv", text))).await;
+        assert_eq!(report.unwrap().notes, [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn trim_finds_quotes_after_spaces_and_keeps_what_they_enclose() {
+    // The file has several segments, and none may end at a line break inside of quotes.
+    let (folder, note) = (Folder::new(), "a,\n".repeat(300));
+    let row = format!(" tea ,  \" \"\"{note}\" , 5\" nail\n");
+    let file = folder.write("a.csv", format!("item, note, size\n{}", row.repeat(3_000)));
+    let rows = collect(Pipeline::csv(file).trim(true)).await.unwrap();
+    assert!(lines(&rows) == vec![format!("tea| \"{note}|5\" nail"); 3_000]);
+}

@@ -53,8 +53,8 @@ impl<T: Wire> Source<T> {
     }
 
     /// Like [`parquet`](Self::parquet), for tables of text. What is not stated is detected: the options are
-    /// `header`, `names`, `separator`, `quote`, `decimal`, `missing`, `encoding`, `skip_lines`, `keep_text`
-    /// and `types`, as in `card:text,amount:float`. A row that cannot be read is a bad record.
+    /// `header`, `names`, `separator`, `quote`, `decimal`, `missing`, `encoding`, `skip_lines`, `trim`,
+    /// `keep_text` and `types`, as in `card:text,amount:float`. A row that cannot be read is a bad record.
     #[cfg(feature = "tables")]
     pub fn csv(path: impl AsRef<Path>) -> Self {
         Self::new(mobula_connectors::TableInput::csv(path.as_ref())).sorted()

@@ -8,7 +8,7 @@ use arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions, new_null_array
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{DataType, Field, Fields, Schema, SchemaRef};
 use mobula_actors::Fault;
-use mobula_tables::{Grid, Notation, Options, Segment, Segments, Table, TableError};
+use mobula_tables::{Grid, Notation, Options, Row, Segment, Segments, Table, TableError};
 
 use super::cells::{self, Kinds};
 use super::compression::Content;
@@ -29,7 +29,7 @@ pub(in crate::source) fn open(
         scan(&mut listing, &Typer { options: options.under(rules), stated: options })?;
     let (schema, notes) = schema(&mut listing, &scanned, options)?;
     scanned[0].notes.extend(notes);
-    scanned.iter_mut().for_each(add_notes);
+    scanned.iter_mut().for_each(|file| add_notes(file, &schema));
     let heads = scanned.iter_mut().map(|file| file.head.take()).collect();
     let mut stated = BTreeMap::from_iter(options.types.iter().cloned());
     stated.retain(|_, kind| !kind.is_string());
@@ -46,6 +46,8 @@ struct Head {
 struct Findings {
     kinds: Vec<Kinds>,
     empty_rows: u64,
+    /// The cells of a row that has a space after each separator.
+    spaced_row: Option<Vec<String>>,
 }
 
 struct Typer<'a> {
@@ -99,6 +101,10 @@ impl Inspector for Typer<'_> {
             kinds.add(grid.column(position, 0..grid.count()));
         }
         found.empty_rows += grid.empty_rows();
+        if found.spaced_row.is_none() && !self.stated.states_trim {
+            let row = rows.clone().find(is_spaced);
+            found.spaced_row = row.map(|row| row.cells().map(|it| it.raw().into()).collect());
+        }
         Ok(Counted {
             rows: grid.count() as u64,
             has_bad_rows: rows.len() < grid.count(),
@@ -155,7 +161,26 @@ fn schema(
     Ok((columns::planned(&schema).map_err(in_first)?, notes))
 }
 
-fn add_notes(file: &mut Scanned<Head, Findings>) {
+/// Whether each cell that follows a separator begins with a space, unless it is empty.
+fn is_spaced(row: &Row<'_>) -> bool {
+    let mut cells = row.cells().skip(1).map(|cell| cell.raw()).filter(|text| !text.is_empty());
+    cells.next().is_some_and(|text| text.starts_with(' ')) && cells.all(|it| it.starts_with(' '))
+}
+
+/// Says so if a column of text keeps the spaces that follow the separators.
+fn note_on_spaces(file: &Scanned<Head, Findings>, schema: &Schema) -> Option<String> {
+    let row = file.findings.iter().find_map(|found| found.spaced_row.as_ref())?;
+    schema.fields().iter().filter(|field| field.data_type().is_string()).find_map(|field| {
+        let name = field.name();
+        let cell = row.get(*file.head.as_ref()?.positions.get(name)?)?;
+        cell.starts_with(' ').then(|| {
+            format!("text keeps the space after a separator, as in the column `{name}`; set `trim`")
+        })
+    })
+}
+
+fn add_notes(file: &mut Scanned<Head, Findings>, schema: &Schema) {
+    file.notes.extend(note_on_spaces(file, schema));
     file.notes.extend(file.head.iter().flat_map(|head| head.notation.guesses()).cloned());
     match file.findings.iter().map(|found| found.empty_rows).sum::<u64>() {
         0 => {}

@@ -42,6 +42,8 @@ pub(crate) struct TextOptions {
     pub(crate) types: Vec<(String, DataType)>,
     /// Whether the columns without a stated type are left [`undecided`].
     pub(crate) keeps_cells: bool,
+    /// Whether `trim` is stated, so that spaces need no note.
+    pub(crate) states_trim: bool,
 }
 
 impl TextOptions {
@@ -77,6 +79,7 @@ impl TextOptions {
             has_decimal_comma.map(|it| if it { "decimal commas" } else { "decimal points" }.into()),
             missing.as_ref().map(|all| format!("the missing values `{}`", all.join("`, `"))),
             encoding.map(|it| format!("the encoding {it}")),
+            self.table.trim.then(|| "spaces trimmed".into()),
         ];
         stated.into_iter().flatten().map(|option| format!(", with {option}")).collect()
     }

@@ -90,6 +90,7 @@ impl Input for TableInput {
             }
             _ if !self.is_csv => return Err(unknown_option(&self.name, option)),
             "header" => pipeline.header(flag(option, value)?),
+            "trim" => pipeline.trim(flag(option, value)?),
             "names" => pipeline.names(list),
             "separator" => pipeline.separator(character()?),
             "quote" => pipeline.quote((!value.is_empty()).then(character).transpose()?),
