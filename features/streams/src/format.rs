@@ -8,6 +8,7 @@ use mobula_connectors::Position;
 use serde::{Deserialize, Serialize};
 
 use crate::batch::{PartitionId, Stamp, hash};
+use crate::declared::sides::Sides;
 use crate::status::SetAside;
 use crate::time::{Millis, NEVER};
 
@@ -91,6 +92,9 @@ pub(crate) struct History {
     /// The identity of each source, which shows when it has been recreated under the same name.
     #[serde(default)]
     pub(crate) identities: BTreeMap<String, String>,
+    /// The sources that have fed each side of each join.
+    #[serde(default)]
+    pub(crate) sides: Sides,
     /// The rest of each identity, from its first tab on. Earlier versions would take that for another source.
     #[serde(default)]
     pub(crate) identity_details: BTreeMap<String, String>,

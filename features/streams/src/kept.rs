@@ -18,6 +18,8 @@ pub(crate) struct KeptInput {
     content: Content,
     /// Only the records of this source are read.
     source: Option<String>,
+    /// The sources of the other sides of a join.
+    foreign: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,6 +32,7 @@ struct KeptReader {
     lines: Box<dyn Reader>,
     content: Content,
     source: Option<String>,
+    foreign: Vec<String>,
     /// The sources of all lines so far.
     seen: BTreeSet<String>,
     /// Whether it has begun at the start, and so sees all lines.
@@ -44,7 +47,7 @@ struct Sourced {
 
 impl KeptInput {
     pub(crate) fn new(folder: &Path, content: Content) -> Self {
-        Self { lines: LinesInput::new(folder), content, source: None }
+        Self { lines: LinesInput::new(folder), content, source: None, foreign: Vec::new() }
     }
 }
 
@@ -59,6 +62,12 @@ impl Input for KeptInput {
         }
         self.source = Some(value.to_owned());
         Ok(())
+    }
+
+    fn leave_out(&mut self, sources: Vec<String>) {
+        if self.content == Content::DeadLetters {
+            self.foreign = sources;
+        }
     }
 
     fn ends(&self) -> bool {
@@ -84,6 +93,7 @@ impl Input for KeptInput {
                 lines: self.lines.open(stream, partitions).await?,
                 content: self.content,
                 source: self.source.clone(),
+                foreign: self.foreign.clone(),
                 seen: BTreeSet::new(),
                 sees_all: partitions.iter().all(|(_, position)| position.is_none()),
                 warnings: Vec::new(),
@@ -133,6 +143,13 @@ impl KeptReader {
             return false;
         }
         let is_wanted = self.source.as_ref().is_none_or(|wanted| *wanted == source);
+        if is_wanted && self.foreign.contains(&source) {
+            self.warnings.push(format!(
+                "the dead letters of {source} are left out of a side of a join that it does not feed: merge them into its own side, with `option(\"source\", {source:?})`"
+            ));
+            self.seen.extend(self.source.clone());
+            return false;
+        }
         if self.seen.insert(source) && self.seen.len() > 1 && self.source.is_none() {
             self.warnings.push(format!(
                 "the records of {:?} are decoded alike: if each needs its own `decode`, merge one source for each, with `option(\"source\", NAME)`",

@@ -49,7 +49,12 @@ pub const FOLLOWED_RESULTS_MAX: usize = 65_536;
 pub const WINDOW_LENGTH_MAX: Millis = 36_525 * DAY;
 /// The number of steps that a hopping window may be long.
 pub const HOPS_MAX: Millis = 10_080;
-/// How often a `lookup` that has events asks whether its table has changed.
+/// The number of pairs that a worker's share of a join makes in a round before further ones count against `memory`.
+pub(crate) const UNCOUNTED_PAIRS_MAX: usize = 65_536;
+/// The number of fields of the other side for which a join or a lookup notices a changing name.
+#[cfg(feature = "python")]
+pub(crate) const WATCHED_NAMES_MAX: usize = 1_024;
+/// How often a `lookup` asks whether its table has changed.
 pub const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How many further timers the timers of a key may set after the end of the input.
 pub const TIMERS_AFTER_END_MAX: usize = 256;

@@ -102,6 +102,13 @@ def field_names(parameter: str, names: str | Sequence[str]) -> list[str]:
     return list(map(str, fields))
 
 
+def matching(on: str | Sequence[str], prefix: str | None) -> dict[str, Any]:
+    """Returns what a join and a lookup have in common, or raises `TypeError`."""
+    if prefix is not None and not isinstance(prefix, str):
+        raise TypeError(f'`prefix` is a text such as "shop_", not {prefix!r}')
+    return {"on": field_names("on", on), **({} if prefix is None else {"prefix": prefix})}
+
+
 def default_kind(stream: Stream, prefix: str, fields: list[str]) -> str:
     """Names a stage after its key, so that it keeps its state when other stages are added or removed."""
     name = re.sub(r"[^A-Za-z0-9_.-]", "_", "-".join([prefix, *(fields or ["all"])]))[:100]
@@ -122,6 +129,8 @@ def with_versions(calls: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
             onward = takewhile(lambda it: not _is_stage(it), calls[index + 1 :])
             steps = [(name, it[name]) for it in onward for name in FUNCTION_STEPS if name in it]
             code = [(name, it.args if isinstance(it, Part) else it) for name, it in steps]
+            if (prefix := call["declared"].get("join", {}).get("prefix")) is not None:
+                code.append(("prefix", prefix))
             versioned.append({"declared": {"version": version_of(code) if code else ""}})
     return versioned
 

@@ -13,7 +13,7 @@ from .._runtime.options import parse_bytes
 from .._serving.replica import public_methods
 from . import running
 from .actors import check_class, declared_fields, keep_of, kind_of
-from .declared import Grouped, default_kind, field_names
+from .declared import Grouped, default_kind, field_names, matching
 from .handles import StreamHandle, StreamStatus
 from .parts import Function, Getter, Part, function_part, getter_part
 from .sinks import Sink, sink_spec
@@ -44,34 +44,41 @@ class Stream:
         return Grouped(self, field_names("group_by", fields), kind)
 
     def join(
-        self, other: Stream, *, on: str | tuple[str, ...], within: Duration, kind: str | None = None
+        self,
+        other: Stream,
+        *,
+        on: str | tuple[str, ...],
+        within: Duration,
+        kind: str | None = None,
+        prefix: str | None = None,
     ) -> Stream:
         """Pairs each event with each of another stream that has the same key and is at most `within` away.
 
-        A pair has the fields of both and the later of their times. A field that both have, other than the
-        key, gets the ending `_right` for the other stream. An event without a partner has no result. The
-        other stream may have `map`, `filter` and the like, but no stage, sink or setting.
+        A pair has the fields of both and the later of their times. `prefix` goes before the name of each
+        field of the other stream but the key. Without it, only a field that both have is renamed, and gets
+        the ending `_right`. An event without a partner has no result. The other stream may have `map`,
+        `filter` and the like, but no stage, sink or setting.
 
-            impressions.join(clicks, on="impression_id", within=timedelta(minutes=10))
+            impressions.join(clicks, on="impression_id", within=timedelta(minutes=10), prefix="click_")
         """
         if not isinstance(other, Stream):
             raise TypeError(f"`join` takes a source or a stream, not a {type(other).__name__}")
-        fields = field_names("on", on)
-        join = {"other": other, "on": fields, "within": milliseconds(within, "within")}
-        return self._add(declared={"join": {"kind": kind or default_kind(self, "join", fields), **join}})
+        join = {"other": other, **matching(on, prefix), "within": milliseconds(within, "within")}
+        return self._add(declared={"join": {"kind": kind or default_kind(self, "join", join["on"]), **join}})
 
-    def lookup(self, table: Source | Sink, *, on: str | tuple[str, ...]) -> Stream:
+    def lookup(self, table: Source | Sink, *, on: str | tuple[str, ...], prefix: str | None = None) -> Stream:
         """Adds the columns of the row of a table that has the same key, or `None` in each if there is none.
 
         The table is a file or `postgres(url, table)`. Each node holds it in memory, and reloads it when it
         changes. An event gets the row that is current when it is handled, whatever its own time is.
+        A warning counts the events that find no row. `prefix` names the columns as it does for `join`.
 
-            clicks.lookup(streams.csv("items.csv"), on="item")
+            clicks.lookup(streams.csv("items.csv"), on="item", prefix="item_")
         """
         source = table._as_source() if isinstance(table, Sink) else table
         if not isinstance(source, Stream) or source._calls:
             raise TypeError("the table of `lookup` is a source without steps, such as `csv(path)`")
-        return self._add(declared={"lookup": {"table": source, "on": field_names("on", on)}})
+        return self._add(declared={"lookup": {"table": source, **matching(on, prefix)}})
 
     def changes(self) -> Stream:
         """Makes ordinary events of the results of declared stages and of their retractions.

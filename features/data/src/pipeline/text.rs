@@ -98,6 +98,12 @@ impl Pipeline {
         self.csv_option("keep_cells", |it| it.keeps_cells = true)
     }
 
+    /// Makes each cell of a column a record of `$written` and `$value`, unless its type is text or is stated.
+    #[doc(hidden)]
+    pub fn keep_spelling(self, column: &str) -> Self {
+        self.csv_option("keep_spelling", |it| it.spelled.push(column.to_owned()))
+    }
+
     fn csv_option(self, name: &str, set: impl FnOnce(&mut TextOptions)) -> Self {
         let is_csv =
             matches!(self.definition.input.origin, Origin::Files { format: Format::Csv, .. });

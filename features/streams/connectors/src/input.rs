@@ -12,6 +12,9 @@ use crate::{Outcome, periods_of, unknown_option};
 /// The place after a record, in a notation of the connector's own. Journals store it.
 pub type Position = String;
 
+/// The option with which a lookup asks for the cells of a column of CSV also as they are written.
+pub const SPELLED: &str = "mobula.spelled";
+
 /// A fault keeps only its text, so this marks those from [`replaced`].
 const REPLACED: &str = "it is not what was read before: ";
 
@@ -37,6 +40,9 @@ pub trait Input: Send + Sync + 'static {
     fn set(&mut self, option: &str, _value: &str) -> Result<(), String> {
         Err(unknown_option(&self.name(), option))
     }
+
+    /// Is told which sources feed the other sides of a join, in case it has copies of their records.
+    fn leave_out(&mut self, _sources: Vec<String>) {}
 
     /// Whether its readers come to [`Rest::Finished`].
     fn ends(&self) -> bool {

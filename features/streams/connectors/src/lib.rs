@@ -25,7 +25,9 @@ mod time;
 
 pub use fields::{Fields, fields};
 pub use files::{FileOutput, LinesInput};
-pub use input::{Fetched, Input, Locator, Position, Reader, Record, Rest, replaced, why_replaced};
+pub use input::{
+    Fetched, Input, Locator, Position, Reader, Record, Rest, SPELLED, replaced, why_replaced,
+};
 #[cfg(feature = "nats")]
 pub use jetstream::JetStreamInput;
 #[cfg(feature = "kafka")]

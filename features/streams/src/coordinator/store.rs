@@ -48,6 +48,7 @@ impl Store {
             self.check_sources(graph)?;
             self.check_stages(graph)?;
         }
+        self.meet_sides(graph)?;
         self.meet_fields(name, graph);
         self.meet_stages(graph);
         self.history.former_until.get_or_insert(self.history.last_round);

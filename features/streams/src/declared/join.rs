@@ -19,7 +19,7 @@ use crate::batch::{Batch, Event, Events, Place, Stamp, hash, typed};
 use crate::error::{Halt, Work, catch_panic};
 use crate::format::{Shards, Tick};
 use crate::graph::Graph;
-use crate::limits::WINDOW_LENGTH_MAX;
+use crate::limits::{UNCOUNTED_PAIRS_MAX, WINDOW_LENGTH_MAX};
 use crate::steps::keyed::{KeyOf, StageName};
 use crate::steps::plain::each;
 use crate::steps::scope::text_if_unrecorded;
@@ -32,7 +32,7 @@ pub(crate) struct Join<L, R, U> {
     pub(crate) left_key: KeyOf<L>,
     pub(crate) right_key: KeyOf<R>,
     pub(crate) within: Millis,
-    pub(crate) combine: Box<dyn Fn(&L, &R) -> Result<U, String> + Send + Sync>,
+    pub(crate) combine: Box<dyn Fn(&L, &R, &mut Scope) -> Result<U, String> + Send + Sync>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -63,6 +63,10 @@ struct Pairs<L, R, U> {
     count: usize,
     /// Why one of them could not be made.
     refusal: Option<String>,
+    /// About how large the pairs of this round are that count against `memory`.
+    bytes: usize,
+    /// The most pairs that one of their events has caused, and its key.
+    busiest: (usize, String),
 }
 
 impl<L: Wire, R: Wire, U: Wire> Join<L, R, U> {
@@ -94,12 +98,15 @@ impl<L: Wire, R: Wire, U: Wire> Join<L, R, U> {
                     outputs: Events::new(),
                     count: 0,
                     refusal: None,
+                    bytes: 0,
+                    busiest: (0, String::new()),
                 };
                 let table =
                     StateTable::new(Some(within.saturating_add(lateness).saturating_add(1)), 0);
                 Box::new(Joining { pairs, table, lateness })
             }),
         }));
+        graph.meet_sides(kind);
     }
 
     fn key_of(&self, event: &Side<L, R>) -> String {
@@ -119,6 +126,7 @@ impl<L: Wire, R: Wire, U: Wire> Joining<L, R, U> {
     fn run_round(&mut self, events: Events<Side<L, R>>, scope: &mut Scope) -> Result<Batch, Halt> {
         let watch = scope.watch.clone();
         let _watched = watch.begin(self.pairs.name.kind(), Place::Handler);
+        (self.pairs.bytes, self.pairs.busiest.0) = (0, 0);
         for event in events {
             if !scope.skips(&event, Place::Handler) {
                 watch.enter(&event.stamp);
@@ -154,7 +162,7 @@ impl<L: Wire, R: Wire, U: Wire> Joining<L, R, U> {
             left.retain(|earlier| {
                 let is_replaced = earlier.1.is_some_and(|it| revision.replaces(&it));
                 if is_replaced {
-                    pairs.send_all(&stamp, earlier, right, Origin::retracted);
+                    pairs.send_all(&stamp, earlier, right, Origin::retracted, scope);
                 }
                 !is_replaced
             });
@@ -163,14 +171,14 @@ impl<L: Wire, R: Wire, U: Wire> Joining<L, R, U> {
             Side::Left(_) if origin.is_some_and(|origin| origin.is_retraction()) => {}
             Side::Left(value) => {
                 let new = (time, origin, value);
-                pairs.send_all(&stamp, &new, right, |origin| origin);
+                pairs.send_all(&stamp, &new, right, |origin| origin, scope);
                 left.insert(left.partition_point(|it| it.0 <= time), new);
             }
             Side::Right(value) => {
                 let (new, times) = ((time, value), pairs.join.around(time));
                 let partners = left.range(left.partition_point(|it| it.0 < times.start)..);
                 for partner in partners.take_while(|it| it.0 < times.end) {
-                    pairs.send(&stamp, partner, &new, |origin| origin);
+                    pairs.send(&stamp, partner, &new, |origin| origin, scope);
                 }
                 right.insert(right.partition_point(|it| it.0 <= time), new);
             }
@@ -182,7 +190,7 @@ impl<L: Wire, R: Wire, U: Wire> Joining<L, R, U> {
                 format!("{} {key:?} has no result for a pair: {why}", pairs.name.kind()),
             );
         }
-        Ok(())
+        pairs.check_size(key, scope.memory_bytes)
     }
 
     /// Returns the events that wait for a partner.
@@ -206,16 +214,38 @@ struct View<'a, L, R> {
 }
 
 impl<L: Wire, R: Wire, U: Wire> Pairs<L, R, U> {
+    /// All pairs of a round are in memory at once, and their number grows with the square of the events of a key.
+    fn check_size(&mut self, key: String, limit: u64) -> Result<(), Halt> {
+        if self.count < 2 || self.outputs.len() <= UNCOUNTED_PAIRS_MAX {
+            return Ok(());
+        }
+        let sample = self.outputs.back().and_then(|pair| rmp_serde::to_vec(&pair.value).ok());
+        self.bytes += self.count * (size_of::<Event<U>>() + sample.map_or(0, |it| it.len()));
+        if self.count > self.busiest.0 {
+            self.busiest = (self.count, key);
+        }
+        if self.bytes as u64 <= limit {
+            return Ok(());
+        }
+        let (kind, (count, key)) = (self.name.kind(), &self.busiest);
+        Err(Halt::stuck(format!(
+            "{kind} makes more pairs at once than fit into the {limit} bytes that `memory` allows, and one event with the key {key:?} has {count} partners: drop that key with `filter`, or raise `memory`"
+        )))
+    }
+
     fn send_all(
         &mut self,
         cause: &Stamp,
         left: &(Millis, Option<Origin>, L),
         right: &VecDeque<(Millis, R)>,
         mark: fn(Origin) -> Origin,
+        scope: &mut Scope,
     ) {
         let times = self.join.around(left.0);
         let partners = right.range(right.partition_point(|it| it.0 < times.start)..);
-        partners.take_while(|it| it.0 < times.end).for_each(|it| self.send(cause, left, it, mark));
+        for partner in partners.take_while(|it| it.0 < times.end) {
+            self.send(cause, left, partner, mark, scope);
+        }
     }
 
     /// `mark` makes the pair a retraction, or leaves it as it is.
@@ -225,8 +255,9 @@ impl<L: Wire, R: Wire, U: Wire> Pairs<L, R, U> {
         (left_time, origin, left): &(Millis, Option<Origin>, L),
         (right_time, right): &(Millis, R),
         mark: fn(Origin) -> Origin,
+        scope: &mut Scope,
     ) {
-        let value = match catch_panic(|| (self.join.combine)(left, right)).flatten() {
+        let value = match catch_panic(|| (self.join.combine)(left, right, scope)).flatten() {
             Ok(value) => value,
             Err(why) => return self.refusal = Some(why),
         };

@@ -4,45 +4,57 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::thread;
 
 use bytes::Bytes;
 use mobula_actors::Wire;
 use mobula_connectors::{Fetched, Rest};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::watch::Sender;
 
 use crate::batch::{Batch, Event, Events, PartitionId, Place, Stamp, typed};
 use crate::error::{Halt, Work, catch_panic};
 use crate::graph::{Graph, SourceSpec};
 use crate::limits::{ROUND_RECORDS, TABLE_CHECK_INTERVAL};
 use crate::steps::scope::text_if_unrecorded;
-use crate::steps::{Remark, Scope, Step};
+use crate::steps::{Doubt, Remark, Scope, Step};
+use crate::time::pause;
 
 /// The stamps of rows must not be mistaken for those of events.
 const TABLE: PartitionId = PartitionId { source: u16::MAX, number: 0 };
 
 pub(crate) struct Lookup<T, R, U> {
-    /// An event without a key matches no row.
-    pub(crate) event_key: Box<dyn Fn(&T) -> Result<Option<String>, String> + Send + Sync>,
-    pub(crate) row_key: Box<dyn Fn(&R) -> Result<Option<String>, String> + Send + Sync>,
+    /// These two return the spellings of a key, the closest first. Without any, nothing matches.
+    pub(crate) event_key: Box<dyn Fn(&T) -> Result<Vec<String>, String> + Send + Sync>,
+    pub(crate) row_key: Box<dyn Fn(&R) -> Result<Vec<String>, String> + Send + Sync>,
     /// Returns the names of the fields of a row, unless its type says them.
     pub(crate) columns_of: Option<fn(&R) -> Vec<String>>,
     /// It also gets the names of all columns of the table.
-    pub(crate) combine: Box<dyn Fn(T, Option<&R>, &[String]) -> Result<U, String> + Send + Sync>,
+    pub(crate) combine:
+        Box<dyn Fn(T, Option<&R>, &[String], &mut Scope) -> Result<U, String> + Send + Sync>,
 }
 
 struct LookupStep<T, R, U> {
     lookup: Lookup<T, R, U>,
     sources: Vec<SourceSpec>,
     table: Mutex<Option<Arc<Table<R>>>>,
-    /// When the sources were last asked for their versions. Whoever holds it loads the table.
-    checked_at: tokio::sync::Mutex<Option<Instant>>,
+    /// What warnings call it.
+    name: String,
+    /// A thread reloads the table for as long as this has a receiver.
+    reloader: tokio::sync::Mutex<Sender<()>>,
+    /// It keeps the thread of an earlier attempt from putting older rows in place of newer ones.
+    loading: tokio::sync::Mutex<()>,
 }
 
 struct Table<R> {
     rows: Vec<R>,
     columns: Vec<String>,
+    /// The rows by their keys as they are written, and by the other spellings of those.
     index: HashMap<String, usize>,
+    aliases: HashMap<String, usize>,
+    /// A key that has a spelling in common with another.
+    ambiguous: Option<String>,
     /// What each source has said of its content before it was read.
     versions: Vec<Option<u64>>,
 }
@@ -50,6 +62,7 @@ struct Table<R> {
 impl<T: Wire, R: Wire + Sync, U: Wire> Lookup<T, R, U> {
     /// `table` has only sources.
     pub(crate) fn add_to(self, graph: &mut Graph, table: Graph) {
+        let name = format!("the `lookup` in {}", table.source_names().join(" and "));
         graph.mistakes.extend(table.mistakes);
         for source in table.sources.iter().filter(|source| !source.input.ends()) {
             graph.mistakes.push(format!(
@@ -62,12 +75,19 @@ impl<T: Wire, R: Wire + Sync, U: Wire> Lookup<T, R, U> {
             .extend(table.archive.map(|_| "the table of `lookup` has no `archive`".to_owned()));
         // The table may have changed by the time of a retraction, which would then go astray.
         graph.retractions.end_at("`lookup`");
-        let (sources, (table, checked_at)) = (table.sources, Default::default());
-        graph.add_step(Box::new(LookupStep { lookup: self, sources, table, checked_at }));
+        let (sources, (table, reloader, loading)) = (table.sources, Default::default());
+        graph.add_step(Box::new(Arc::new(LookupStep {
+            lookup: self,
+            sources,
+            table,
+            name,
+            reloader,
+            loading,
+        })));
     }
 }
 
-impl<T: Wire, R: Wire + Sync, U: Wire> Step for LookupStep<T, R, U> {
+impl<T: Wire, R: Wire + Sync, U: Wire> Step for Arc<LookupStep<T, R, U>> {
     fn run<'a>(&'a self, batch: Batch, scope: &'a mut Scope) -> Work<'a, Batch> {
         Box::pin(async {
             let (events, mut results) = (typed::<T>(batch), Events::<U>::new());
@@ -82,7 +102,7 @@ impl<T: Wire, R: Wire + Sync, U: Wire> Step for LookupStep<T, R, U> {
                 }
                 watch.enter(&event.stamp);
                 let (text, Event { stamp, value }) = (text_if_unrecorded(&event), event);
-                match catch_panic(|| self.look_up(value, &table)).flatten() {
+                match catch_panic(|| self.look_up(value, &table, scope)).flatten() {
                     Ok(value) => results.push_back(Event { stamp, value }),
                     Err(why) => scope.set_aside(&stamp, text, format!("in `lookup`, {why}")),
                 }
@@ -93,25 +113,55 @@ impl<T: Wire, R: Wire + Sync, U: Wire> Step for LookupStep<T, R, U> {
 }
 
 impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
-    fn look_up(&self, event: T, table: &Table<R>) -> Result<U, String> {
-        let index = (self.lookup.event_key)(&event)?.and_then(|key| table.index.get(&key));
-        (self.lookup.combine)(event, index.map(|index| &table.rows[*index]), &table.columns)
+    fn look_up(&self, event: T, table: &Table<R>, scope: &mut Scope) -> Result<U, String> {
+        let spellings = (self.lookup.event_key)(&event)?;
+        let row = spellings.iter().find_map(|key| table.row(key));
+        if row.is_none() && !spellings.is_empty() {
+            scope.doubt(&self.name, Doubt::MissingRow, 1);
+        }
+        (self.lookup.combine)(event, row, &table.columns, scope)
     }
 
-    /// One thread reloads the table, while the others go on with the old one.
-    async fn current_table(&self, scope: &mut Scope) -> Result<Arc<Table<R>>, Halt> {
-        let known = self.table.lock().clone();
-        let mut checked_at = match (known, self.checked_at.try_lock()) {
-            (_, Ok(checked_at)) => checked_at,
-            (Some(table), Err(_)) => return Ok(table),
-            (None, Err(_)) => self.checked_at.lock().await,
-        };
-        let known = self.table.lock().clone();
-        if let Some(table) = &known
-            && checked_at.is_some_and(|at| at.elapsed() < TABLE_CHECK_INTERVAL)
-        {
-            return Ok(table.clone());
+    /// The first events after a start wait until the table is up to date, since they may belong to a repeated round
+    /// that another node has given newer rows. From then on, a thread reloads it beside the rounds.
+    async fn current_table(self: &Arc<Self>, scope: &mut Scope) -> Result<Arc<Table<R>>, Halt> {
+        let mut reloader = self.reloader.lock().await;
+        if let Some(table) = self.table.lock().clone().filter(|_| !reloader.is_closed()) {
+            return Ok(table);
         }
+        let table = self.refresh(scope).await?;
+        *reloader = Sender::new(());
+        let receiver = reloader.subscribe();
+        let (work, runtime) =
+            (self.clone().reload(reloader.clone(), (scope.another)()), Handle::current());
+        let started =
+            thread::Builder::new().name("lookup".into()).spawn(move || runtime.block_on(work));
+        started.map_err(|why| Halt::Transient(format!("{} gets no thread: {why}", self.name)))?;
+        scope.threads.push(receiver);
+        Ok(table)
+    }
+
+    async fn reload(self: Arc<Self>, reloader: Sender<()>, mut scope: Scope) {
+        let reloads = async {
+            loop {
+                pause(TABLE_CHECK_INTERVAL).await;
+                // Only the first load can fail.
+                let _ = self.refresh(&mut scope).await;
+                // The next reload may be far off, and a process that has failed is of no use for it.
+                scope.process = None;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = reloader.closed() => {}
+            () = reloads => {}
+        }
+    }
+
+    /// Loads the table if it has changed.
+    async fn refresh(&self, scope: &mut Scope) -> Result<Arc<Table<R>>, Halt> {
+        let _loading = self.loading.lock().await;
+        let known = self.table.lock().clone();
         let versions: Vec<_> = self.sources.iter().map(|source| source.input.version()).collect();
         let table = match known {
             Some(table) if table.versions == versions || versions.contains(&None) => table,
@@ -123,8 +173,9 @@ impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
             }),
             None => self.load(versions, scope).await?,
         };
-        *checked_at = Some(Instant::now());
-        Ok(self.table.lock().insert(table).clone())
+        // The old table is freed after the lock has been released.
+        let _old = self.table.lock().replace(table.clone());
+        Ok(table)
     }
 
     async fn load(
@@ -132,8 +183,8 @@ impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
         versions: Vec<Option<u64>>,
         scope: &mut Scope,
     ) -> Result<Arc<Table<R>>, Halt> {
-        let mut table =
-            Table { rows: Vec::new(), columns: Vec::new(), index: HashMap::new(), versions };
+        let (rows, columns, index, aliases, ambiguous) = Default::default();
+        let mut table = Table { rows, columns, index, aliases, ambiguous, versions };
         for source in &self.sources {
             let (name, start) = (source.input.name(), [(0, None)]);
             let halt = |fault| Halt::of(&name, &fault);
@@ -167,6 +218,12 @@ impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
                 table.columns = self.columns_without_rows(source, scope).await?;
             }
         }
+        if let Some(key) = &table.ambiguous {
+            (scope.tell)(Remark::Warns(format!(
+                "{} has the key {key:?} and another with the same value, so an event finds the right row only if its key is text that is spelled as in the table",
+                self.name
+            )));
+        }
         Ok(Arc::new(table))
     }
 
@@ -191,11 +248,16 @@ impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
     }
 
     fn insert(&self, row: R, table: &mut Table<R>) -> Result<(), String> {
-        let Some(key) = catch_panic(|| (self.lookup.row_key)(&row)).flatten()? else {
-            return Ok(());
-        };
+        let mut spellings = catch_panic(|| (self.lookup.row_key)(&row)).flatten()?.into_iter();
+        let Some(key) = spellings.next() else { return Ok(()) };
         if table.index.contains_key(&key) {
             return Err(format!("an earlier row has the key {key:?} too"));
+        }
+        if spellings.as_slice().iter().chain([&key]).any(|it| table.row(it).is_some()) {
+            table.ambiguous.get_or_insert_with(|| key.clone());
+        }
+        for alias in spellings {
+            table.aliases.entry(alias).or_insert(table.rows.len());
         }
         for name in self.lookup.columns_of.into_iter().flat_map(|columns_of| columns_of(&row)) {
             if !table.columns.contains(&name) {
@@ -205,6 +267,12 @@ impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
         table.index.insert(key, table.rows.len());
         table.rows.push(row);
         Ok(())
+    }
+}
+
+impl<R> Table<R> {
+    fn row(&self, key: &str) -> Option<&R> {
+        self.index.get(key).or_else(|| self.aliases.get(key)).map(|index| &self.rows[*index])
     }
 }
 

@@ -18,6 +18,7 @@ mod keys;
 pub(crate) mod lookup;
 pub(crate) mod retractions;
 pub(crate) mod shape;
+pub(crate) mod sides;
 pub(crate) mod top;
 pub(crate) mod windowing;
 

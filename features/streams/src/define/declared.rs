@@ -88,7 +88,9 @@ impl<T: Wire> Stream<T> {
     /// Pairs each event with each of another stream that has the same key, and whose time is at most `within` away.
     /// A pair has the later of the two times, and an event without a partner has no result.
     ///
-    /// The other stream may have `map`, `filter` and the like, but no stage, sink or setting.
+    /// The other stream may have `map`, `filter` and the like, but no stage, sink or setting. The stream is stuck if a
+    /// deploy moves a source to another side, or if a frequent key has more pairs at once than fit into
+    /// [`memory`](Self::memory).
     ///
     /// # Examples
     /// ```
@@ -111,7 +113,7 @@ impl<T: Wire> Stream<T> {
             left_key: Arc::new(move |event| key(event).text()),
             right_key: Arc::new(move |event| other_key(event).text()),
             within,
-            combine: Box::new(move |left, right| Ok(combine(left, right))),
+            combine: Box::new(move |left, right, _| Ok(combine(left, right))),
         };
         join.add_to(&mut self.graph, other.into().graph, kind, "a join");
         Stream::of(self.graph)
@@ -121,6 +123,7 @@ impl<T: Wire> Stream<T> {
     ///
     /// The table is a file, or comes from [PostgreSQL](Source::postgres). Each node holds it in memory, and reloads
     /// it when it changes. An event gets the row that is current when it is handled, whatever its own time is.
+    /// A warning counts the events that find no row.
     ///
     /// # Examples
     /// ```
@@ -137,10 +140,10 @@ impl<T: Wire> Stream<T> {
         combine: impl Fn(T, Option<&R>) -> U + Send + Sync + 'static,
     ) -> Stream<U> {
         let lookup = Lookup {
-            event_key: Box::new(move |event| Ok(Some(key(event).text()))),
-            row_key: Box::new(move |row| Ok(Some(row_key(row).text()))),
+            event_key: Box::new(move |event| Ok(vec![key(event).text()])),
+            row_key: Box::new(move |row| Ok(vec![row_key(row).text()])),
             columns_of: None,
-            combine: Box::new(move |event, row, _| Ok(combine(event, row))),
+            combine: Box::new(move |event, row, _, _| Ok(combine(event, row))),
         };
         lookup.add_to(&mut self.graph, table.into_table());
         Stream::of(self.graph)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mobula_connectors::SPELLED;
 use serde::Deserialize;
 
 use super::connectors::InputSpec;
@@ -56,10 +57,19 @@ impl SourceSpec {
         Self::decoded(source, decoders, code)
     }
 
-    /// Like [`Source::into_table`].
-    pub(super) fn table(&self, code: &Arc<Code>) -> Graph {
-        let (mut source, decoders) = self.build(code);
+    /// Like [`Source::into_table`]. CSV keeps the spelling of the columns of the key, unless the program decodes it.
+    pub(super) fn table(&self, key: &[String], code: &Arc<Code>) -> Graph {
+        let (mut source, mut decoders) = self.build(code);
         source.leave_unsorted();
+        for (origin, decoder) in source.origins.iter_mut().zip(&mut decoders) {
+            let is_plain = decoder.decode.is_none() && decoder.typed.is_none();
+            if is_plain && origin.input.name().starts_with("csv:") {
+                // Rows need no time, and its getter could not read those columns.
+                decoder.time = None;
+                let refusals = key.iter().filter_map(|it| origin.input.set(SPELLED, it).err());
+                source.mistakes.extend(refusals);
+            }
+        }
         Self::decoded(source, decoders, code)
     }
 

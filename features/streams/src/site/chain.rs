@@ -39,8 +39,16 @@ pub(super) struct Summary {
 
 impl Chain {
     pub(super) fn new(post: Arc<Post>, me: Child) -> Self {
-        let status = post.clone();
-        let scope = Scope {
+        let scope = Self::scope(&post, me);
+        Self { post, me, scope, bad: Events::new(), late: 0, released: 0, busy: Vec::new() }
+    }
+
+    fn scope(post: &Arc<Post>, me: Child) -> Scope {
+        let (status, shared) = (post.clone(), post.clone());
+        Scope {
+            memory_bytes: post.graph.memory_bytes,
+            another: Box::new(move || Self::scope(&shared, me)),
+            threads: Vec::new(),
             node: post.node.clone(),
             process: None,
             deadline: post.graph.deadline,
@@ -57,8 +65,7 @@ impl Chain {
             undecided: None,
             outputs: post.graph.sinks.iter().map(|_| None).collect(),
             bad: Vec::new(),
-        };
-        Self { post, me, scope, bad: Events::new(), late: 0, released: 0, busy: Vec::new() }
+        }
     }
 
     /// Takes events through the steps that precede the stage `next`, and sends them to its workers.

@@ -22,6 +22,8 @@ pub(crate) enum Doubt {
     SentOnce,
     LongPartialSession,
     SharedObject,
+    MissingRow,
+    ChangingName,
     FailedTimer,
     FailedResult,
 }
@@ -92,6 +94,12 @@ impl Doubt {
             }
             Self::FailedResult => {
                 "or a step after it has set results of windows or timers aside, which are therefore missing: see the latest bad records for the cause, correct the code, and rewind the stream to get those results"
+            }
+            Self::MissingRow => {
+                "has found no row for the key of an event: if there should be one, compare how both spell the key"
+            }
+            Self::ChangingName => {
+                "gets the ending `_right` only in some results, because only some events of the first side have that field: state a `prefix`"
             }
             Self::SentOnce => {
                 "has left late events out, because it sends each result once: raise `disorder`, or let it retract results, for which `lateness` must not be 0, and only declared stages, PostgreSQL with `upsert`, or `changes()` may follow it"

@@ -44,6 +44,12 @@ pub(crate) struct Scope {
     pub(crate) passages: Passages,
     /// The event for which a decoder has asked to be tried again, and why.
     pub(crate) undecided: Option<(Stamp, String)>,
+    /// What the stream's `memory` allows.
+    pub(crate) memory_bytes: u64,
+    /// Creates the scope for a thread that works beside the rounds.
+    pub(crate) another: Box<dyn Fn() -> Self + Send + Sync>,
+    /// Each keeps such a thread alive.
+    pub(crate) threads: Vec<tokio::sync::watch::Receiver<()>>,
 }
 
 /// What a thread tells the status.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions, StructArray, new_null_array};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{DataType, Field, Fields, Schema, SchemaRef};
 use mobula_actors::Fault;
@@ -142,11 +142,13 @@ fn schema(
         if options.keeps_cells && stated.is_none() {
             return undecided::field(name);
         }
-        Field::new(
-            *name,
-            stated.unwrap_or_else(|| kinds.merge(earlier).data_type(listing.rules)),
-            true,
-        )
+        let found = kinds.merge(earlier).data_type(listing.rules);
+        if options.spelled.contains(name) && stated.is_none() && !found.is_string() {
+            let parts = [("$written", DataType::Utf8), ("$value", found)];
+            let parts = Vec::from(parts.map(|(name, kind)| Field::new(name, kind, true)));
+            return Field::new_struct(*name, parts, true);
+        }
+        Field::new(*name, stated.unwrap_or(found), true)
     };
     let is_kept = |(name, kinds): &&(&String, Kinds)| {
         listing.earlier_types.get(*name) == Some(&DataType::Utf8)
@@ -232,6 +234,10 @@ impl Rows for CsvRows<'_> {
                 undecided::column(
                     self.grid.column(self.head.positions[field.name()], range.clone()),
                 )
+            } else if let DataType::Struct(parts) = field.data_type() {
+                let readings = parts.iter().map(|it| Ok(convert(field.name(), it.data_type())?.1));
+                let readings = readings.collect::<Result<_, Fault>>()?;
+                Arc::new(StructArray::try_new(parts.clone(), readings, None)?)
             } else {
                 convert(field.name(), field.data_type())?.1
             });

@@ -42,6 +42,8 @@ pub(crate) struct TextOptions {
     pub(crate) types: Vec<(String, DataType)>,
     /// Whether the columns without a stated type are left [`undecided`].
     pub(crate) keeps_cells: bool,
+    /// The columns that also have their cells as they are written.
+    pub(crate) spelled: Vec<String>,
     /// Whether `trim` is stated, so that spaces need no note.
     pub(crate) states_trim: bool,
 }

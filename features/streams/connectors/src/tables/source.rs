@@ -89,6 +89,7 @@ impl Input for TableInput {
                 if self.is_csv { pipeline.keep_cells() } else { pipeline }
             }
             _ if !self.is_csv => return Err(unknown_option(&self.name, option)),
+            crate::SPELLED => pipeline.keep_spelling(value),
             "header" => pipeline.header(flag(option, value)?),
             "trim" => pipeline.trim(flag(option, value)?),
             "names" => pipeline.names(list),

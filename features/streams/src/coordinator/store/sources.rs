@@ -50,6 +50,23 @@ impl Store {
         }
     }
 
+    /// Notes which side of each join the sources feed, and refuses a definition in which one has changed sides.
+    pub(super) fn meet_sides(&mut self, graph: &Graph) -> Result<(), Halt> {
+        let History { sides, kinds, last_round, .. } = &mut self.history;
+        sides.retain(|kind, _| *last_round > 0 && kinds.contains(kind));
+        if let Some((kind, source)) = graph.moved_sources(sides).pop() {
+            let reason = format!(
+                "its state of the kind {kind} has the events of {source} on a side that this source no longer feeds"
+            );
+            return Err(Halt::Stuck { reason, repair: Some(Repair::ForgetKind(kind)) });
+        }
+        for (kind, present) in graph.sides() {
+            let known = sides.entry(kind).or_default();
+            known.iter_mut().zip(present).for_each(|(known, present)| known.extend(present));
+        }
+        Ok(())
+    }
+
     /// Returns the positions after which partitions are read that no checkpoint has.
     pub(in crate::coordinator) fn starts(&self, graph: &Graph) -> HashMap<PartitionId, Position> {
         let mut starts = HashMap::new();

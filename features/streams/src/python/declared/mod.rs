@@ -3,13 +3,14 @@
 mod aggregates;
 mod rows;
 mod scalars;
+mod spellings;
 
 use std::sync::Arc;
 
 use serde::Deserialize;
 
 use self::aggregates::{Aggregates, Column};
-use self::rows::Row;
+use self::rows::{Naming, Row};
 use self::scalars::{Scalar, identity};
 use super::Json;
 use super::definition::Definition;
@@ -49,10 +50,12 @@ pub(super) enum DeclaredCall {
         other: Box<Definition>,
         on: Vec<String>,
         within: Millis,
+        prefix: Option<String>,
     },
     Lookup {
         table: SourceSpec,
         on: Vec<String>,
+        prefix: Option<String>,
     },
     Changes,
     /// A digest of the functions that the results of the last stage pass.
@@ -98,22 +101,25 @@ impl DeclaredCall {
                 };
                 top.add_to(graph, kind, &format!("of {by} by {key:?}"));
             }
-            Self::Join { kind, other, on, within } => {
+            Self::Join { kind, other, on, within, prefix } => {
                 let mut right = other.build(code).graph;
                 graph.add_step(join_step(kind, on));
                 right.add_step(join_step(kind, on));
-                let (key_of, shared) = (Arc::new(|event: &Json| event.key.clone()), on.clone());
+                let key_of = Arc::new(|event: &Json| event.key.clone());
+                let naming = Naming::new(kind.clone(), on, prefix.clone());
                 let join = Join {
                     left_key: key_of.clone(),
                     right_key: key_of,
                     within: *within,
-                    combine: Box::new(move |left, right| {
-                        Row::of(left)?.joined(&Row::of(right)?, &shared)
+                    combine: Box::new(move |left, right, scope| {
+                        Row::of(left)?.joined(&Row::of(right)?, &naming, scope)
                     }),
                 };
                 join.add_to(graph, right, kind, &format!("a join on {on:?}"));
             }
-            Self::Lookup { table, on } => lookup(on).add_to(graph, table.table(code)),
+            Self::Lookup { table, on, prefix } => {
+                lookup(on, prefix.clone()).add_to(graph, table.table(on, code));
+            }
             Self::Version(digest) => {
                 graph.retractions.versions.insert(graph.stages.len() - 1, digest.clone());
             }
@@ -155,18 +161,21 @@ fn join_step(kind: &str, names: &[String]) -> Box<dyn Step> {
 }
 
 /// An event gets null in each column of the table for which it finds no value.
-fn lookup(on: &[String]) -> Lookup<Json, Json, Json> {
-    let (names, shared) = (on.to_vec(), on.to_vec());
-    let key_of = move |event: &Json| matching_key(event, &names);
+fn lookup(on: &[String], prefix: Option<String>) -> Lookup<Json, Json, Json> {
+    let naming = Naming::new(format!("the `lookup` on {on:?}"), on, prefix);
+    let key_of = |of_part: fn(&str) -> Vec<String>| {
+        let names = on.to_vec();
+        Box::new(move |it: &Json| Ok(spellings::of_key(&values_of(it, &names)?, of_part)))
+    };
     Lookup {
-        event_key: Box::new(key_of.clone()),
-        row_key: Box::new(key_of),
+        event_key: key_of(spellings::in_event),
+        row_key: key_of(spellings::in_row),
         columns_of: Some(|row| {
             Row::of(row).map(|row| row.names().map(String::from).collect()).unwrap_or_default()
         }),
-        combine: Box::new(move |event, row, columns| {
+        combine: Box::new(move |event, row, columns, scope| {
             let row = row.map(Row::of).transpose()?.unwrap_or_default();
-            Row::of(&event)?.joined(&row.completed(columns), &shared)
+            Row::of(&event)?.joined(&row.completed(columns), &naming, scope)
         }),
     }
 }

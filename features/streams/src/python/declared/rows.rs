@@ -1,15 +1,51 @@
 //! Takes objects of JSON apart and puts them together, without parsing their values.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 
 use mobula_connectors::{BYTES_MARK, Fields, fields};
+use parking_lot::RwLock;
 
 use crate::define::text;
+use crate::limits::WATCHED_NAMES_MAX;
 use crate::python::Json;
+use crate::steps::{Doubt, Scope};
 
 /// The names and the values of an object, in their order.
 #[derive(Default)]
 pub(super) struct Row<'a>(Fields<'a>);
+
+/// How a join or a lookup names the fields of its other side.
+pub(super) struct Naming {
+    stage: String,
+    /// The fields of the key, which a result has only once.
+    shared: Vec<String>,
+    prefix: Option<String>,
+    /// Whether each name has got the ending in its first result on this node.
+    endings: RwLock<HashMap<String, bool>>,
+}
+
+impl Naming {
+    pub(super) fn new(stage: String, shared: &[String], prefix: Option<String>) -> Self {
+        Self { stage, shared: shared.to_vec(), prefix, endings: RwLock::default() }
+    }
+
+    /// Without a prefix, a name that is taken gets the ending `_right`.
+    fn name<'a>(&self, name: &Cow<'a, str>, is_taken: bool, scope: &mut Scope) -> Cow<'a, str> {
+        if let Some(prefix) = &self.prefix {
+            return format!("{prefix}{name}").into();
+        }
+        let endings = self.endings.read();
+        let (first, has_room) = (endings.get(&**name).copied(), endings.len() < WATCHED_NAMES_MAX);
+        drop(endings);
+        let note = || *self.endings.write().entry(name.to_string()).or_insert(is_taken);
+        if first.or_else(|| has_room.then(note)) == Some(!is_taken) {
+            let field = format!("in {}, the field {name:?} of the other side", self.stage);
+            scope.doubt(&field, Doubt::ChangingName, 1);
+        }
+        if is_taken { format!("{name}_right").into() } else { name.clone() }
+    }
+}
 
 impl<'a> Row<'a> {
     pub(super) fn of(event: &'a Json) -> Result<Self, String> {
@@ -52,15 +88,20 @@ impl<'a> Row<'a> {
         Ok(self.to_json())
     }
 
-    /// Returns an event with these fields and those of another row, except for the shared ones. A name that both
-    /// have gets the ending `_right` for the other.
-    pub(super) fn joined(mut self, other: &Self, shared: &[String]) -> Result<Json, String> {
-        for (name, value) in other.0.iter().filter(|(name, _)| !shared.iter().any(|it| it == name))
+    /// Returns an event with these fields and those of another row, except for the shared ones.
+    pub(super) fn joined(
+        mut self,
+        other: &Self,
+        naming: &Naming,
+        scope: &mut Scope,
+    ) -> Result<Json, String> {
+        for (name, value) in
+            other.0.iter().filter(|(name, _)| !naming.shared.iter().any(|it| it == name))
         {
-            let name = if self.has(name) { format!("{name}_right").into() } else { name.clone() };
+            let name = naming.name(name, self.has(name), scope);
             if self.has(&name) {
                 return Err(format!(
-                    "the result would have the field {name:?} twice: rename one with `map`"
+                    "the result would have the field {name:?} twice: give each `join` and `lookup` a `prefix` of its own"
                 ));
             }
             self.push(name, value);
