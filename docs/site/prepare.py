@@ -25,7 +25,7 @@ def main() -> None:
 
     commands, python = DOCS / "reference/commands.md", DOCS / "reference/python.md"
     generated = {
-        commands: completed(commands, command_reference.text(args.program)),
+        commands: completed(commands, command_reference.index(args.program)),
         python: completed(python, python_reference.index(python_reference.link_to_source)),
     }
     if args.update:
@@ -39,6 +39,7 @@ def main() -> None:
 
     site_only = python_reference.pages()
     site_only[python] = completed(python, python_reference.index(python_reference.link_to_page))
+    site_only[commands] = completed(commands, command_reference.text(args.program))
     problems += stage(args.folder, site_only)
     if problems:
         sys.exit("\n".join(problems))
