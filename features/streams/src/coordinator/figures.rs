@@ -132,7 +132,7 @@ impl Figures {
             let what = if index == 0 { "timers of" } else { "results in or after" };
             return Err(Halt::Stuck {
                 reason: format!(
-                    "{what} {kind} keep failing, such as {example}; correct the code, and they are computed again"
+                    "{what} {kind} keep failing, such as {example}; correct the code, which then computes them again, or raise `bad_rows_max`"
                 ),
                 repair: Some(Repair::SkipBadRecords(history.last_round)),
             });

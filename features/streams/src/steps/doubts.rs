@@ -90,10 +90,10 @@ impl Doubt {
                 "has one object in two places of a state, which are two objects after a restart or a failed call: store a copy, or keep it in one place and refer to it by its key or index"
             }
             Self::FailedTimer => {
-                "has set timers aside that failed, so their results are missing, and a key whose `wake` has failed gets no further one until its `handle` sets a timer: see the latest bad records for the cause, correct the code, and rewind the stream to get those results"
+                "has set timers aside that failed, so their results are missing, and a key whose `wake` has failed may never set another: the latest bad records have the cause; if the stream has gone on, only a rewind brings those results back"
             }
             Self::FailedResult => {
-                "or a step after it has set results of windows or timers aside, which are therefore missing: see the latest bad records for the cause, correct the code, and rewind the stream to get those results"
+                "or a step after it has set results of windows or timers aside, which are therefore missing: the latest bad records have the cause; if the stream has gone on, only a rewind brings them back"
             }
             Self::MissingRow => {
                 "has found no row for the key of an event: if there should be one, compare how both spell the key"
