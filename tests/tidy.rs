@@ -297,6 +297,25 @@ fn the_readme_and_the_architecture_are_short() {
     }
 }
 
+#[test]
+fn the_glossary_has_every_status() {
+    let page = read("docs/start/concepts.md");
+    let rows = page.split("### Statuses").nth(1).unwrap().split("\n#").next().unwrap().lines();
+    let terms: BTreeSet<&str> =
+        rows.filter_map(|row| row.split('|').nth(1)).flat_map(words).collect();
+    let sources = rust_files(&["supervision/src", "cluster/node/src", "features"]);
+    for name in ["ChildState", "Standing", "Status", "StreamState"] {
+        let head = format!("\npub enum {name} {{");
+        let body = sources.iter().find_map(|source| source.text.split(&head).nth(1));
+        let body = body.unwrap_or_else(|| panic!("the enum {name} is gone"));
+        let lines = body.split("\n}").next().unwrap().lines().map(str::trim);
+        for status in lines.filter(|line| line.starts_with(char::is_uppercase)) {
+            let status = words(status).next().unwrap().to_lowercase();
+            assert!(terms.contains(status.as_str()), "the glossary lacks {status:?} of {name}");
+        }
+    }
+}
+
 fn manual_pages() -> Vec<Source> {
     files(Path::new("docs"), &|name| name.ends_with(".md"))
 }
