@@ -86,6 +86,9 @@ pub(crate) struct History {
     /// The kinds of the declared stages.
     #[serde(default)]
     pub(crate) declared: BTreeMap<String, Computed>,
+    /// The kinds that have followed a declared stage whose state was just deleted. The next attempt gives them gaps.
+    #[serde(default)]
+    pub(crate) cut_off: Vec<String>,
     /// The sources that a deploy has once removed, by their slots.
     #[serde(default)]
     pub(crate) parked: BTreeMap<u16, Parked>,
@@ -112,13 +115,26 @@ pub(crate) struct Parked {
 }
 
 /// What the state of a stage lacks, so that it sends no part of a window as the whole.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Gap {
     /// It has not seen all events up to this time.
     pub(crate) missed_until: Option<Millis>,
     /// The windows that end by this time are final, because a deploy has changed what their revision would need.
     /// For handlers, it is the start of the last window that may have been deleted with its key.
     pub(crate) final_until: Option<Millis>,
+    /// For an aggregate with named columns, what each cell of its summaries is.
+    #[serde(default)]
+    pub(crate) slots: Vec<Slot>,
+}
+
+/// The place of a column among the stored cells.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Slot {
+    pub(crate) column: String,
+    /// The column is null in the windows that begin by this time.
+    pub(crate) since: Option<Millis>,
+    /// The watermark at which a deploy has removed the column.
+    pub(crate) removed_at: Option<Millis>,
 }
 
 /// How a declared stage has computed its state.
@@ -128,6 +144,18 @@ pub(crate) struct Computed {
     pub(crate) lateness: Millis,
     /// What is known of the steps that its results have passed.
     pub(crate) route: String,
+    /// The same for each destination of its results. Release 0.5.0 has not noted this.
+    #[serde(default)]
+    pub(crate) ways: Option<BTreeMap<String, Way>>,
+}
+
+/// How the results of a declared stage reach a sink or the next stage.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Way {
+    /// What is known of the steps that change or drop them. In Python, it is empty if there are none.
+    pub(crate) steps: String,
+    /// Whether retractions arrive as ordinary events.
+    pub(crate) has_changes: bool,
 }
 
 /// The states that are checked after each event, so that an event is set aside if no checkpoint could store them.

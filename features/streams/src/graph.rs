@@ -1,6 +1,7 @@
 //! The definition of a stream, with its types erased.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
+use std::mem::take;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +10,11 @@ use mobula_actors::Wire;
 use mobula_connectors::Input;
 
 use crate::declared::Reach;
-use crate::declared::retractions::Retractions;
+use crate::declared::columns::Columns;
+use crate::declared::retractions::{Retractions, Trail};
 use crate::declared::shape::Shape;
 use crate::destination::Destination;
+use crate::format::Computed;
 use crate::limits::{
     BAD_SHARE_DEFAULT, CHECKPOINT_INTERVAL, CHECKPOINT_INTERVAL_WITH_FILES, MEMORY_BYTES_DEFAULT,
     NAME_BYTES_MAX, STAGES_MAX, WORKERS_MAX,
@@ -34,6 +37,8 @@ pub(crate) struct Graph {
     /// For each sink of results, the number of stages before it and whether it only appends.
     pub(crate) writes: Vec<(usize, bool)>,
     pub(crate) retractions: Retractions,
+    /// The columns of each stage that has named ones.
+    pub(crate) columns: BTreeMap<usize, Columns>,
     /// These two steps take batches of `SetAside`.
     pub(crate) bad: Option<Box<dyn Step>>,
     pub(crate) late: Option<Box<dyn Step>>,
@@ -79,6 +84,7 @@ pub(crate) struct Fork {
     stages: usize,
     steps: usize,
     retractions: Vec<usize>,
+    trail: Trail,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -129,6 +135,7 @@ impl Graph {
             sinks: Vec::new(),
             writes: Vec::new(),
             retractions: Retractions::default(),
+            columns: BTreeMap::new(),
             bad: None,
             late: None,
             archive: None,
@@ -158,12 +165,31 @@ impl Graph {
     }
 
     pub(crate) fn add_stage(&mut self, stage: Box<dyn Keyed>) {
+        self.add_destination(stage.kind());
+        if take(&mut self.retractions.trail).has_changes && stage.declaration().is_some() {
+            self.warnings.push(format!(
+                "{} follows `changes()`, so it takes each retraction for one more result: unless it allows for `retracted`, put `changes()` and its sink into a `branch`",
+                stage.kind()
+            ));
+        }
         match stage.declaration() {
             Some(_) => self.retractions.under_way.push(self.stages.len()),
             None => self.retractions.end_at(stage.kind()),
         }
         self.stages.push(stage);
         self.steps.push(Vec::new());
+    }
+
+    /// Notes that the results of the last stage go to a sink or to the next stage, after the steps so far.
+    pub(crate) fn add_destination(&mut self, name: &str) {
+        let Some(stage) = self.stages.len().checked_sub(1) else { return };
+        let Retractions { ways, trail, .. } = &mut self.retractions;
+        let count = self.steps[stage + 1].len().saturating_sub(trail.passive_steps);
+        // Functions that are sinks all have the same name.
+        let way = ways.entry(stage).or_default().entry(name.to_owned()).or_default();
+        way.steps += &trail.digest.clone().unwrap_or_else(|| format!("{count} steps;"));
+        way.has_changes |= trail.has_changes;
+        trail.passive_steps += 1;
     }
 
     /// Lets the next stage also get the events of another definition, after the steps of that.
@@ -201,15 +227,17 @@ impl Graph {
     /// Returns the place at which a branch begins, for [`end_branch`](Self::end_branch).
     pub(crate) fn begin_branch(&self) -> Fork {
         let (stages, retractions) = (self.stages.len(), self.retractions.under_way.clone());
-        Fork { stages, steps: self.steps[stages].len(), retractions }
+        let trail = self.retractions.trail.clone();
+        Fork { stages, steps: self.steps[stages].len(), retractions, trail }
     }
 
     /// Removes and returns the steps since a place.
     pub(crate) fn end_branch(
         &mut self,
-        Fork { stages, steps, retractions }: Fork,
+        Fork { stages, steps, retractions, trail }: Fork,
     ) -> Vec<Box<dyn Step>> {
         self.retractions.under_way = retractions;
+        self.retractions.trail = Trail { passive_steps: trail.passive_steps + 1, ..trail };
         if self.stages.len() != stages {
             self.mistakes
                 .push("a branch cannot have a keyed stage: put `by` before or after it".into());
@@ -242,8 +270,18 @@ impl Graph {
         if self.is_unrevised_window(stage) { 0 } else { self.lateness.span }
     }
 
-    /// Returns what is known of the steps after a stage.
-    pub(crate) fn route(&self, stage: usize) -> String {
+    /// Returns how a stage computes, unless it has handlers.
+    pub(crate) fn computed(&self, stage: usize) -> Option<Computed> {
+        Some(Computed {
+            declaration: self.stages[stage].declaration()?.text.clone(),
+            lateness: self.lateness_of(stage),
+            route: self.route(stage),
+            ways: Some(self.retractions.ways.get(&stage).cloned().unwrap_or_default()),
+        })
+    }
+
+    /// Returns what is known of the steps after a stage. Stored streams need this to stay as in release 0.5.0.
+    fn route(&self, stage: usize) -> String {
         let version = self.retractions.versions.get(&stage).map_or("", String::as_str);
         format!("{} steps {version}", self.steps[stage + 1].len())
     }

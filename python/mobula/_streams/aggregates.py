@@ -1,12 +1,14 @@
 """What a declared window computes. `features/streams/src/python/declared/aggregates.rs` is the other side.
 
-Like those of SQL, the aggregates leave `None` out. An event that lacks their field is set aside.
+Like those of SQL, the aggregates leave `None` out. An event that lacks their field is set aside, and so
+counts in no column. With `optional=True`, it is taken as if it had `None` there.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import json
+import warnings
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
@@ -22,51 +24,57 @@ class Aggregate(NamedTuple):
 
     function: str
     field: str | None
+    optional: bool = False
 
 
-def count(field: str | None = None) -> Aggregate:
-    """Counts the events, or those in which a field is not `None`."""
-    return Aggregate("count", None) if field is None else _of("count", field)
+def count(field: str | None = None, *, optional: bool = False) -> Aggregate:
+    """Counts the events, or those in which a field is not `None`.
+
+    An event that lacks the field is set aside, unless that is `optional`. All aggregates have this option.
+
+        payments.group_by("card").tumbling(60).aggregate(with_device=count("device", optional=True))
+    """
+    return Aggregate("count", None) if field is None and not optional else _of("count", field, optional)
 
 
-def count_distinct(field: str) -> Aggregate:
+def count_distinct(field: str, *, optional: bool = False) -> Aggregate:
     """Counts the different values of a field exactly, and so keeps them all. `7` and `"7"` are the same."""
-    return _of("distinct", field)
+    return _of("distinct", field, optional)
 
 
-def sum_of(field: str) -> Aggregate:
+def sum_of(field: str, *, optional: bool = False) -> Aggregate:
     """Adds the numbers in a field up. It is exact without floats, and `None` without numbers."""
-    return _of("sum", field)
+    return _of("sum", field, optional)
 
 
-def mean_of(field: str) -> Aggregate:
+def mean_of(field: str, *, optional: bool = False) -> Aggregate:
     """Takes the mean of the numbers in a field, or `None` if there are none."""
-    return _of("mean", field)
+    return _of("mean", field, optional)
 
 
-def min_of(field: str) -> Aggregate:
+def min_of(field: str, *, optional: bool = False) -> Aggregate:
     """Takes the lowest number, duration, time or text in a field, or `None` if there is none."""
-    return _of("min", field)
+    return _of("min", field, optional)
 
 
-def max_of(field: str) -> Aggregate:
+def max_of(field: str, *, optional: bool = False) -> Aggregate:
     """Takes the highest number, duration, time or text in a field, or `None` if there is none."""
-    return _of("max", field)
+    return _of("max", field, optional)
 
 
-def first_of(field: str) -> Aggregate:
+def first_of(field: str, *, optional: bool = False) -> Aggregate:
     """Takes the value of a field with the earliest event time. Of equal times, the source's order counts."""
-    return _of("first", field)
+    return _of("first", field, optional)
 
 
-def last_of(field: str) -> Aggregate:
+def last_of(field: str, *, optional: bool = False) -> Aggregate:
     """Takes the value of a field with the latest event time. Of equal times, the source's order counts."""
-    return _of("last", field)
+    return _of("last", field, optional)
 
 
-def list_of(field: str) -> Aggregate:
+def list_of(field: str, *, optional: bool = False) -> Aggregate:
     """Lists the values of a field in the order of their event times, and then in that of the source."""
-    return _of("collect", field)
+    return _of("collect", field, optional)
 
 
 def check_own(name: str, cls: type) -> None:
@@ -104,7 +112,7 @@ class OwnAggregates(Function):
         fields: dict[str, Any] = decode(encode_event(event).encode())
         for name, cls in self.classes.items():
             state = cls()
-            state.add(event)
+            _check_outcome(state, "add", state.add(event))
             fields[state_field(name)] = encode_plain(self.codecs[name].dump(state))
         return fields
 
@@ -113,7 +121,9 @@ class OwnAggregates(Function):
         return encode_plain(self.codecs[name].dump(self._pane(name, states)))
 
     def finish(self, result: dict[str, Any]) -> dict[str, Any]:
-        windows = {name: _merged(self._pane(name, it) for it in result[name]) for name in self.classes}
+        # A column is `None` in the windows that began before a deploy added it.
+        known = [name for name in self.classes if result[name] is not None]
+        windows = {name: _merged(self._pane(name, it) for it in result[name]) for name in known}
         return {**result, **{name: state.result() for name, state in windows.items()}}
 
     def _pane(self, name: str, states: list[str]) -> Any:
@@ -123,11 +133,21 @@ class OwnAggregates(Function):
 def _merged(states: Iterable[Any]) -> Any:
     whole, *others = states
     for other in others:
-        whole.merge(other)
+        _check_outcome(whole, "merge", whole.merge(other))
     return whole
 
 
-def _of(function: str, field: str) -> Aggregate:
+def _check_outcome(state: Any, method: str, returned: Any) -> None:
+    """Other systems take the new state from what these methods return, but here that would be lost."""
+    if returned is None or returned is state:
+        return
+    mistake = f"`{type(state).__name__}.{method}` must change `self`, because what it returns is ignored"
+    if isinstance(returned, type(state)) and returned != state:
+        raise TypeError(mistake)
+    warnings.warn(mistake, stacklevel=1)
+
+
+def _of(function: str, field: str | None, optional: bool) -> Aggregate:
     if not isinstance(field, str):
         raise TypeError(f"an aggregate takes the name of a field, not {field!r}: compute that with `map`")
-    return Aggregate(function, field)
+    return Aggregate(function, field, bool(optional))

@@ -6,18 +6,14 @@ import dataclasses
 import operator
 import re
 from collections.abc import Sequence
-from itertools import takewhile
 from typing import TYPE_CHECKING, Any
 
 from .._durable.steps import Duration, milliseconds
-from .._runtime.version import version_of
 from .aggregates import Aggregate, OwnAggregates, check_own, state_field
 from .parts import Part
 
 if TYPE_CHECKING:
     from .define import Stream
-
-FUNCTION_STEPS = ("map", "filter", "flat_map")
 
 
 class Grouped:
@@ -117,31 +113,9 @@ def default_kind(stream: Stream, prefix: str, fields: list[str]) -> str:
     return next(it for it in (name, *(f"{name}-{n}" for n in range(2, len(taken) + 2))) if it not in taken)
 
 
-def with_versions(calls: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Adds after each declared stage a digest of the functions that its results pass until the next stage.
-
-    A retraction finds its result only if it passes the same ones.
-    """
-    versioned = []
-    for index, call in enumerate(calls):
-        versioned.append(call)
-        if _is_stage(call) and "by" not in call:
-            onward = takewhile(lambda it: not _is_stage(it), calls[index + 1 :])
-            steps = [(name, it[name]) for it in onward for name in FUNCTION_STEPS if name in it]
-            code = [(name, it.args if isinstance(it, Part) else it) for name, it in steps]
-            if (prefix := call["declared"].get("join", {}).get("prefix")) is not None:
-                code.append(("prefix", prefix))
-            versioned.append({"declared": {"version": version_of(code) if code else ""}})
-    return versioned
-
-
-def _is_stage(call: dict[str, Any]) -> bool:
-    return "by" in call or any(it in call.get("declared", ()) for it in ("aggregate", "join", "top"))
-
-
 def _column(name: str, aggregate: Aggregate | type) -> dict[str, Any]:
     if isinstance(aggregate, Aggregate):
-        return {"name": name, "function": aggregate.function, "field": aggregate.field}
+        return {"name": name, **aggregate._asdict()}
     # The states of a class with other fields would give a part of a window as the whole.
     fields = ", ".join(sorted(it.name for it in dataclasses.fields(aggregate)))
     own = {

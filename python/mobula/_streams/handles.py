@@ -94,6 +94,20 @@ class StreamHandle:
         except (Mismatch, TypeError, ValueError) as error:
             raise StreamError(f"the state of {key!r} does not fit {cls.__name__}: {error}") from None
 
+    def read_window(
+        self, kind: str, key: str | int | tuple[str | int, ...]
+    ) -> Reading[dict[str, Any]] | None:
+        """Returns the result so far of the window of a key that ends next, or None if it has no events.
+
+        For hopping windows of a day, that is the last 24 hours. Raises `StreamError` if the stage `kind` is
+        no `aggregate` or has sessions, and if it has seen only a part of that window.
+
+            last_day = stream.read_window("by-card", "4711").state["amount"]
+        """
+        request = {"stream": self.name, "kind": f"{kind}?window=now", "key": _key_text(key), "form": "View"}
+        found = ask({"read": request})
+        return None if found is None else Reading(json.loads(found[1]), found[0])
+
     def status(self) -> StreamStatus:
         """Returns the state and the figures of the stream."""
         status = status_of(ask({"status": self.name}))

@@ -18,7 +18,6 @@ from .._runtime.environment import Setup
 from .._runtime.session import Session
 from .._serving import deployment
 from .aggregates import OwnAggregates
-from .declared import with_versions
 from .errors import StreamError
 from .handles import StreamHandle, StreamStatus, ask, note_losses, note_warnings, status_of
 from .marks import start_marking
@@ -26,6 +25,7 @@ from .parts import Model, Part, numbered
 from .stage import Stage
 from .states import annotations_in
 from .typed import with_classes
+from .versions import with_versions
 
 Calls = Sequence[dict[str, Any]]
 

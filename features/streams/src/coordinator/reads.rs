@@ -9,11 +9,13 @@ use tokio::time::timeout;
 
 use super::sites::Sites;
 use super::store::Store;
+use crate::declared::Reach;
+use crate::declared::shape::Shape;
 use crate::error::{Halt, StreamError};
 use crate::format::shard_of;
 use crate::graph::Graph;
 use crate::limits::HANDOVER_READS_MAX;
-use crate::protocol::{Answer, Found};
+use crate::protocol::{Answer, CURRENT_WINDOW, Found};
 use crate::site::Post;
 use crate::site::letters::{Letter, Notice, WorkerMsg};
 use crate::steps::{Form, owner};
@@ -46,12 +48,23 @@ pub(crate) struct Standby {
 impl Reads {
     /// The windows of a view move on to `now`, if that is later than the stage.
     pub(super) fn send(&mut self, post: &Post, read: Read, now: Millis) {
-        let Some(stage) = post.graph.stage_of(&read.kind) else {
-            let (kind, kinds) = (&read.kind, post.graph.kinds());
+        let of_window = read.kind.strip_suffix(CURRENT_WINDOW).map(|kind| (kind, Form::Window));
+        let (kind, form) = of_window.unwrap_or((&read.kind, read.form));
+        let Some(stage) = post.graph.stage_of(kind) else {
+            let kinds = post.graph.kinds();
             let why = format!("the stream has no stage {kind:?}, but only {kinds:?}");
             return read.reply.send(Err(StreamError::Invalid(why)));
         };
-        let (id, key, form) = (self.sent, read.key.clone(), read.form);
+        // A top list has windows of one millisecond.
+        let has_windows = matches!(
+            post.graph.stages[stage].declaration().map(|it| it.reach),
+            Some(Reach::Window(Shape::Hopping { length: 2.., .. } | Shape::Days(_)))
+        );
+        if of_window.is_some() && !has_windows {
+            let why = format!("{kind} is no `aggregate` of tumbling or hopping windows or of days");
+            return read.reply.send(Err(StreamError::Invalid(why)));
+        }
+        let (id, key) = (self.sent, read.key.clone());
         let worker = owner(shard_of(&key), post.plan.workers.len());
         self.sent += 1;
         self.by_id.insert(id, read);

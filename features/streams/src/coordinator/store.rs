@@ -113,10 +113,7 @@ impl Store {
                 history.checkpoint.tick.ends_early = false;
             }
             Repair::ForgetRounds => history.rounds.clear(),
-            Repair::ForgetKind(kind) => {
-                history.kinds.retain(|other| other != kind);
-                history.kinds_since.insert(kind.clone(), history.checkpoint.parts.end);
-            }
+            Repair::ForgetKind(kind) => history.forget_kind(kind),
             Repair::CheckStates { kind, key } => {
                 history.checked.keys.push((kind.clone(), key.clone()));
                 history.checked.until = history.last_round;

@@ -5,11 +5,12 @@ use mobula_node::check::Description;
 
 use crate::batch::Stamp;
 use crate::error::Work;
+use crate::format::Slot;
 use crate::steps::Scope;
 use crate::windows::Window;
 
 /// Summarizes events, and makes results of the summary of a window. Summaries are merged in no particular order.
-pub(crate) trait Aggregation: Send + Sync + 'static {
+pub(crate) trait Aggregation: Sized + Send + Sync + 'static {
     type In: Wire;
     /// What the results say of their group.
     type Key: Wire;
@@ -24,6 +25,11 @@ pub(crate) trait Aggregation: Send + Sync + 'static {
 
     /// Adds the types that the program has chosen for the state.
     fn describe(_subject: &str, _program: &mut Description) {}
+
+    /// Returns a copy that keeps its columns in these slots, if it has named ones.
+    fn arranged(&self, _slots: &[Slot]) -> Option<Self> {
+        None
+    }
 
     fn key_text(&self, event: &Self::In) -> String;
 

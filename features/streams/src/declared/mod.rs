@@ -8,10 +8,11 @@
 //! - **DQ-2** A stage retracts only if everything after it can take a result back. Otherwise it sends each
 //!   result once, and leaves late events out.
 //! - **DQ-3** A window is not sent if its stage may have missed a part of it.
-//! - **DQ-4** A result is not retracted once a deploy has changed the steps after its stage, or has begun an
-//!   earlier stage anew, nor after a quiet rewind.
+//! - **DQ-4** A result is not retracted once a deploy has changed the steps on its way or the value of a
+//!   column, or has added or removed an earlier stage, nor after a quiet rewind.
 
 pub(crate) mod aggregation;
+pub(crate) mod columns;
 mod group;
 pub(crate) mod join;
 mod keys;
@@ -22,6 +23,8 @@ pub(crate) mod sides;
 pub(crate) mod top;
 pub(crate) mod windowing;
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use mobula_actors::Wire;
 use mobula_node::check::Description;
@@ -30,6 +33,7 @@ use serde::Serialize;
 use self::shape::Shape;
 use crate::batch::{self, Batch, Unsendable};
 use crate::error::Halt;
+use crate::format::Gap;
 use crate::steps::keyed::{KeyOf, split};
 use crate::steps::{Keyed, Scope, Stage};
 use crate::time::Millis;
@@ -66,6 +70,18 @@ impl Declaration {
             Reach::Window(shape) => shape.last_end(missed_until) - 1,
             Reach::Join(within) => missed_until.saturating_add(within),
         }
+    }
+}
+
+impl Gap {
+    /// Returns the window that ends next after a time. If it is partial, no result would pass for no events.
+    fn window_at(&self, shape: Shape, now: Millis) -> Result<Range<Millis>, Halt> {
+        let window = shape.windows_of(now).swap_remove(0);
+        if self.missed_until.is_some_and(|time| shape.reaches_back_to(&window, time)) {
+            let why = "its stage has seen only a part of the current window: wait, or rewind the stream to before the start of that";
+            return Err(Halt::stuck(why.to_owned()));
+        }
+        Ok(window)
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use mobula_actors::Wire;
 
+use crate::format::{Computed, Way};
 use crate::graph::Graph;
 use crate::steps::plain::each;
 
@@ -13,8 +14,41 @@ pub(crate) struct Retractions {
     pub(crate) under_way: Vec<usize>,
     /// The stages that send each result once, with the first thing after them that cannot take one back.
     obstacles: BTreeMap<usize, String>,
-    /// For each stage, a digest of the functions in the steps after it, if their language has one.
+    /// For each stage, the digest that release 0.5.0 has of the functions after it, if their language has one.
     pub(crate) versions: BTreeMap<usize, String>,
+    /// For each stage, the way of its results to each destination.
+    pub(crate) ways: BTreeMap<usize, BTreeMap<String, Way>>,
+    pub(crate) trail: Trail,
+}
+
+/// What lies between the last stage and the end of the definition so far.
+#[derive(Clone, Default)]
+pub(crate) struct Trail {
+    /// A digest of the functions, if their language has one.
+    pub(crate) digest: Option<String>,
+    /// The number of sinks and branches, which pass events on as they are.
+    pub(crate) passive_steps: usize,
+    pub(crate) has_changes: bool,
+}
+
+impl Computed {
+    /// Whether a retraction could now go another way than its result has (DQ-4). It cannot if destinations have
+    /// only been removed, or only been added and ignore the retraction of a result that they never got.
+    pub(crate) fn is_rerouted_in(&self, present: &Self) -> bool {
+        let is_harmless =
+            self.ways.as_ref().zip(present.ways.as_ref()).is_some_and(|(old, new)| {
+                let mut added =
+                    new.iter().filter(|(name, way)| old.get(*name) != Some(way)).peekable();
+                let are_all_kept = old.iter().all(|(name, way)| new.get(name) == Some(way));
+                added.peek().is_none() || (are_all_kept && added.all(|(_, way)| !way.has_changes))
+            });
+        self.route != present.route && !is_harmless
+    }
+
+    /// Whether functions get its results.
+    pub(crate) fn has_code_after(&self) -> bool {
+        self.ways.iter().flatten().any(|(_, way)| !way.steps.is_empty())
+    }
 }
 
 impl Retractions {
@@ -41,6 +75,7 @@ pub(crate) fn add_changes<T: Wire, U: Wire>(
             .push("`changes` has no effect, unless it follows `aggregate`, `top` or `join`".into());
     }
     graph.retractions.under_way.clear();
+    graph.retractions.trail.has_changes = true;
     graph.add_step(each("`changes`", move |stamp, event, _| {
         let is_retraction = stamp.is_retraction();
         stamp.detach(stamp.own_time());

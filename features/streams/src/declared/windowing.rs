@@ -297,10 +297,12 @@ impl<A: Aggregation> Windowing<A> {
                 sender.name.kind()
             )));
         }
+        let current = matches!(form, Form::Window).then(|| gap.window_at(sender.shape, now));
+        let current = current.transpose()?;
         let Some((state, _)) = table.get(key, now) else { return Ok(None) };
         let group = live(state, sender.name.kind())?;
         let mut results = Vec::new();
-        for window in group.windows(sender.shape) {
+        for window in current.map_or_else(|| group.windows(sender.shape), |it| vec![it]) {
             let is_partial =
                 gap.missed_until.is_some_and(|time| sender.shape.reaches_back_to(&window, time));
             // A window that is final may have lost its earlier panes.
@@ -437,7 +439,11 @@ impl<A: Aggregation> Stage for Windowing<A> {
     }
 
     fn open<'a>(&'a mut self, scope: &'a mut Scope) -> Work<'a, ()> {
-        (self.gap, self.quiet_until) = (scope.gaps[self.sender.name.number], scope.quiet_until);
+        self.gap = scope.gaps[self.sender.name.number].clone();
+        self.quiet_until = scope.quiet_until;
+        if let Some(arranged) = self.sender.aggregation.arranged(&self.gap.slots) {
+            self.sender.aggregation = Arc::new(arranged);
+        }
         Box::pin(ready(Ok(())))
     }
 
@@ -476,7 +482,11 @@ impl<A: Aggregation> Stage for Windowing<A> {
         scope.watch.enter_read();
         Box::pin(async move {
             let Some(results) = self.view(key, form, now)? else { return Ok(None) };
-            as_json(&self.sender.aggregation.finish_view(results, scope).await?)
+            let results = self.sender.aggregation.finish_view(results, scope).await?;
+            match form {
+                Form::Window => results.first().map_or(Ok(None), as_json),
+                _ => as_json(&results),
+            }
         })
     }
 

@@ -86,6 +86,9 @@ impl<T: Wire> Sink<T> {
         let has_results = from != Millis::MIN;
         let only_appends = has_results && destination.only_appends();
         graph.writes.extend(has_results.then_some((graph.stages.len(), only_appends)));
+        if has_results {
+            graph.add_destination(&destination.name());
+        }
         if has_results && !destination.connector().is_some_and(Output::replaces_items) {
             graph.retractions.end_at(&destination.name());
         }

@@ -44,6 +44,9 @@ pub(crate) enum Question {
     Reset { source: String, time: Option<Millis>, reply: Answer<()> },
 }
 
+/// Follows the kind in a read of [`Form::Window`]. Nodes of 0.5.0 could not decode that form, and refuse such a kind.
+pub(crate) const CURRENT_WINDOW: &str = "?window=now";
+
 /// The coordinator answers, and any other node drops the reply.
 pub(crate) type Answer<T> = Reply<Result<T, StreamError>>;
 /// The time and the content of a read, if the key has a state.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use mobula_node::check::{Description, Effect, Finding};
 use serde::{Deserialize, Serialize};
 
+use crate::declared::columns::NewFields;
+use crate::format::Computed;
 use crate::graph::Graph;
 use crate::steps::Fields;
 
@@ -17,6 +19,12 @@ struct Outline {
     /// The declarations of the declared ones.
     #[serde(default)]
     declared: BTreeMap<String, String>,
+    /// All that a journal would note of them.
+    #[serde(default)]
+    computed: BTreeMap<String, Computed>,
+    /// The kinds in their order.
+    #[serde(default)]
+    kinds: Vec<String>,
 }
 
 pub(super) fn describe(stream: &str, graph: &Graph, program: &mut Description) {
@@ -28,7 +36,9 @@ pub(super) fn describe(stream: &str, graph: &Graph, program: &mut Description) {
 
 pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Vec<Finding> {
     let old = running.fact(&fact(stream)).and_then(|json| serde_json::from_str(json).ok());
-    let Some(Outline { sources, stages, declared }) = old else { return Vec::new() };
+    let Some(Outline { sources, stages, declared, computed, kinds }) = old else {
+        return Vec::new();
+    };
     let (new, mut findings) = (Outline::of(graph), Vec::new());
     let mut find = |effect, text: String| findings.push(Finding::new(effect, fact(stream), text));
     for source in sources.iter().filter(|source| !new.sources.contains(source)) {
@@ -48,8 +58,37 @@ pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Ve
     }) {
         find(Effect::Lost, format!("it would be stuck until `accept` deletes the state of {kind}"));
     }
-    for (kind, fields) in &new.stages {
-        match (stages.get(kind), fields) {
+    for (number, kind) in new.kinds.iter().enumerate() {
+        let columns = graph.columns.get(&number).zip(declared.get(kind));
+        let edits = columns.and_then(|(columns, former)| {
+            let mut slots = columns.stored(former, &[])?;
+            Some(columns.arrange(&mut slots, (Some(0), 0), &NewFields::default()))
+        });
+        if let Some(edits) = &edits {
+            for name in edits.added.iter().chain(&edits.replaced) {
+                let text = format!("{kind}.{name} is null in the windows that have begun before");
+                find(Effect::Changed, text);
+            }
+            for name in edits.removed.iter().filter(|name| !edits.replaced.contains(name)) {
+                find(Effect::Changed, format!("{kind}.{name} is dropped, with its state"));
+            }
+        }
+        if let Some((former, present)) = computed.get(kind).zip(new.computed.get(kind)) {
+            let earlier = kinds.iter().take_while(|other| *other != kind);
+            let earlier = earlier.filter(|it| declared.contains_key(*it) || new.kinds.contains(it));
+            let is_final = former.is_rerouted_in(present)
+                || edits.as_ref().is_some_and(|it| it.change_retractions(former.has_code_after()))
+                || !earlier.eq(&new.kinds[..number]);
+            if former.lateness > 0 && (is_final || present.lateness == 0) {
+                let which = if present.lateness == 0 { "all its" } else { "its earlier" };
+                let text = format!(
+                    "{kind} could no longer retract {which} results, so they are final, and their late events are left out"
+                );
+                find(Effect::Changed, text);
+            }
+        }
+        match (stages.get(kind), &new.stages[kind]) {
+            _ if edits.is_some() => {}
             (None, _) => find(
                 Effect::Changed,
                 format!(
@@ -135,10 +174,14 @@ impl Outline {
             .stages
             .iter()
             .filter_map(|it| Some((it.kind().to_owned(), it.declaration()?.text.clone())));
+        let computed =
+            (0..).zip(graph.kinds()).filter_map(|(n, kind)| Some((kind, graph.computed(n)?)));
         Self {
             sources: graph.source_names(),
             stages: stages.collect(),
             declared: declared.collect(),
+            computed: computed.collect(),
+            kinds: graph.kinds(),
         }
     }
 }

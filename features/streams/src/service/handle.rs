@@ -8,13 +8,16 @@ use mobula_actors::{CallError, Why};
 use mobula_connectors::LIKELY_SECONDS;
 use mobula_node::keys::Directory;
 use mobula_node::{Node, WeakNode};
+use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 use super::Streams;
 use crate::actor::StreamActor;
 use crate::error::StreamError;
 use crate::limits::{BACKOFF_MIN, REQUEST_TIMEOUT};
-use crate::protocol::{Action, Answer, Found, Question, Request, Rewind, StreamsMsg, label};
+use crate::protocol::{
+    Action, Answer, CURRENT_WINDOW, Found, Question, Request, Rewind, StreamsMsg, label,
+};
 use crate::status::{StreamState, StreamStatus};
 use crate::steps::Form;
 use crate::time::{Millis, age};
@@ -87,6 +90,33 @@ impl StreamRef {
             StreamError::Invalid(format!("the state of {key:?} does not fit its type: {why}"))
         };
         Ok(Some(Reading { state: rmp_serde::from_slice(&bytes).map_err(invalid)?, time }))
+    }
+
+    /// Returns the result so far of the window of a key that ends next, or `None` if it has no events. For hopping
+    /// windows of a day, that is the last 24 hours. `T` is the type of the results of the stage `kind`.
+    ///
+    /// # Errors
+    /// Fails like [`read`](Self::read), if the stage is no `aggregate` or has sessions, and if it has seen only a
+    /// part of that window.
+    ///
+    /// # Examples
+    /// ```
+    /// # async fn show(stream: mobula_streams::StreamRef) -> Result<(), mobula_streams::StreamError> {
+    /// let payments = stream.read_window::<u64>("card", "4711").await?.map_or(0, |it| it.state);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn read_window<T: DeserializeOwned>(
+        &self,
+        kind: &str,
+        key: &str,
+    ) -> Result<Option<Reading<T>>, StreamError> {
+        let found = self.find(&format!("{kind}{CURRENT_WINDOW}"), key, Form::View).await?;
+        let Some((time, json)) = found else { return Ok(None) };
+        let invalid = |why| {
+            StreamError::Invalid(format!("the window of {key:?} does not fit its type: {why}"))
+        };
+        Ok(Some(Reading { state: serde_json::from_slice(&json).map_err(invalid)?, time }))
     }
 
     /// Returns the state and the figures of the stream, which are at most about 50 ms old.

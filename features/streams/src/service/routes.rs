@@ -12,13 +12,15 @@ use super::StreamRef;
 use crate::define::compound_key;
 use crate::error::StreamError;
 use crate::graph::check_name;
+use crate::protocol::CURRENT_WINDOW;
 use crate::steps::Form;
 use crate::time::{age, millis};
 
 impl StreamRef {
     /// Returns the route `GET /STREAM/KIND/KEY` for `Http::merge`. It answers with the actor's
     /// [view](crate::StreamActor::view) as JSON, and with its event time in the header `Event-Time`.
-    /// `State-Age` says by how many milliseconds that is behind the clock.
+    /// `State-Age` says by how many milliseconds that is behind the clock. With `?window=now`, it answers like
+    /// [`read_window`](Self::read_window).
     ///
     /// An unknown kind or key gets 404. A stream that does not answer, or is stuck without a checkpoint, gives 503.
     ///
@@ -40,11 +42,17 @@ async fn view(
     Path((kind, key)): Path<(String, String)>,
     uri: Uri,
 ) -> Result<impl IntoResponse, HttpError> {
-    let mut found = stream.find(&kind, &key, Form::View).await;
+    let mut parameters = uri.query().unwrap_or_default().split('&');
+    let asked = match parameters.find_map(|it| it.strip_prefix("window=")) {
+        None => kind.clone(),
+        Some("now") => format!("{kind}{CURRENT_WINDOW}"),
+        Some(_) => return Err(HttpError::new(StatusCode::BAD_REQUEST, "`window` must be `now`")),
+    };
+    let mut found = stream.find(&asked, &key, Form::View).await;
     if let (Ok(None), Some(compound)) =
         (&found, compound_key_in(uri.path()).filter(|it| *it != key))
     {
-        found = stream.find(&kind, &compound, Form::View).await;
+        found = stream.find(&asked, &compound, Form::View).await;
     }
     match found {
         Ok(Some((time, json))) => Ok((

@@ -121,6 +121,8 @@ pub(crate) enum Form {
     State,
     /// The actor's view, as JSON.
     View,
+    /// The result so far of the declared window that ends next, as JSON.
+    Window,
 }
 
 /// What a stage or a reader keeps between rounds.

@@ -15,6 +15,7 @@ mod memory;
 mod mishaps;
 mod order;
 mod records;
+mod redeclared;
 mod restarts;
 #[cfg(feature = "serve")]
 mod services;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +13,12 @@ use super::rows::Row;
 use super::scalars::{Scalar, Sum, identity};
 use crate::batch::{PartitionId, Stamp};
 use crate::declared::aggregation::Aggregation;
+use crate::declared::columns::{self, Columns};
+use crate::declared::shape::Shape;
+use crate::declared::windowing;
 use crate::error::{Halt, Work};
+use crate::format::Slot;
+use crate::graph::Graph;
 use crate::python::process::{Code, as_lines, malformed};
 use crate::python::steps::outcome;
 use crate::python::{Json, keys};
@@ -20,6 +26,7 @@ use crate::steps::Scope;
 use crate::time::Millis;
 use crate::windows::Window;
 
+#[derive(Clone)]
 pub(super) struct Aggregates {
     pub(super) key: Vec<String>,
     pub(super) columns: Vec<Column>,
@@ -35,6 +42,15 @@ pub(in crate::python) struct Column {
     function: Function,
     /// Only a count of all events has none.
     field: Option<String>,
+    /// Whether an event without that field counts as one with null.
+    #[serde(default)]
+    optional: bool,
+    /// The index of its cell. It has none if the stream is stuck, and the state is from other columns.
+    #[serde(skip)]
+    slot: usize,
+    /// It is null in the windows that begin by this time.
+    #[serde(skip)]
+    since: Option<Millis>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -85,6 +101,16 @@ impl Aggregation for Aggregates {
         self.finish.is_some()
     }
 
+    fn arranged(&self, slots: &[Slot]) -> Option<Self> {
+        let mut arranged = self.clone();
+        for column in &mut arranged.columns {
+            let text = column.to_string();
+            column.slot = slots.iter().position(|slot| slot.holds(&text)).unwrap_or(slots.len());
+            column.since = slots.get(column.slot).map_or(Some(Millis::MAX), |slot| slot.since);
+        }
+        Some(arranged)
+    }
+
     fn key_text(&self, event: &Json) -> String {
         event.key.clone()
     }
@@ -94,20 +120,25 @@ impl Aggregation for Aggregates {
     }
 
     fn summary_of(&self, event: Json, stamp: &Stamp) -> Result<Vec<Cell>, String> {
-        self.columns.iter().map(|column| column.cell_of(&event, stamp)).collect()
+        let mut cells = vec![Cell::Empty; self.width()];
+        for column in &self.columns {
+            cells[column.slot] = column.cell_of(&event, stamp)?;
+        }
+        Ok(cells)
     }
 
     fn merge(&self, cells: &mut Vec<Cell>, others: &Vec<Cell>) {
-        cells.resize(self.columns.len(), Cell::Empty);
-        for ((cell, other), column) in cells.iter_mut().zip(others).zip(&self.columns) {
-            column.function.merge(cell, other);
+        cells.resize(self.width(), Cell::Empty);
+        for (column, other) in self.columns_in(others) {
+            column.function.merge(&mut cells[column.slot], other);
         }
     }
 
     /// The states of a pane stay together, since a sum of floats depends on how they are grouped.
     fn merge_pane(&self, cells: &mut Vec<Cell>, pane: &Vec<Cell>) {
-        cells.resize(self.columns.len(), Cell::Empty);
-        for ((cell, other), column) in cells.iter_mut().zip(pane).zip(&self.columns) {
+        cells.resize(self.width(), Cell::Empty);
+        for (column, other) in self.columns_in(pane) {
+            let cell = &mut cells[column.slot];
             match other {
                 Cell::States(states) => {
                     column.function.merge(cell, &Cell::States(vec![as_list(states.iter())]));
@@ -117,10 +148,16 @@ impl Aggregation for Aggregates {
         }
     }
 
-    fn results(&self, key: &Vec<String>, window: Window<Vec<Cell>>) -> Result<Vec<Json>, String> {
-        let cells = self.columns.iter().zip(window.value);
-        let values =
-            cells.map(|(column, cell)| column.result(cell)).collect::<Result<Vec<_>, _>>()?;
+    fn results(
+        &self,
+        key: &Vec<String>,
+        mut window: Window<Vec<Cell>>,
+    ) -> Result<Vec<Json>, String> {
+        let values = self.columns.iter().map(|column| match column.since {
+            Some(since) if window.start <= since => Ok("null".into()),
+            _ => column.result(take(&mut window.value[column.slot])),
+        });
+        let values = values.collect::<Result<Vec<_>, _>>()?;
         let (mut row, start, end) =
             (Row::default(), window.start.to_string(), window.end.to_string());
         self.key.iter().zip(key).for_each(|(name, value)| row.push(name, value));
@@ -132,12 +169,13 @@ impl Aggregation for Aggregates {
 
     fn compact<'a>(&'a self, summaries: &'a mut [Vec<Cell>], scope: &'a mut Scope) -> Work<'a, ()> {
         Box::pin(async move {
-            for (index, column) in self.columns.iter().enumerate() {
+            for column in &self.columns {
                 let Function::Own { merge, .. } = column.function else { continue };
-                let lists = summaries.iter_mut().filter_map(|cells| match cells.get_mut(index) {
-                    Some(Cell::States(states)) if states.len() > 1 => Some(states),
-                    _ => None,
-                });
+                let lists =
+                    summaries.iter_mut().filter_map(|cells| match cells.get_mut(column.slot) {
+                        Some(Cell::States(states)) if states.len() > 1 => Some(states),
+                        _ => None,
+                    });
                 self.merge_in_python(merge, lists.collect(), scope).await?;
             }
             Ok(())
@@ -161,6 +199,29 @@ impl Aggregation for Aggregates {
 }
 
 impl Aggregates {
+    pub(super) fn add_to(self, graph: &mut Graph, kind: &str, shape: Shape) {
+        let list = self.columns.iter().map(|column| columns::Column {
+            text: column.to_string(),
+            fields: (!matches!(column.function, Function::Own { .. }))
+                .then(|| self.key.iter().chain(&column.field).cloned().collect()),
+        });
+        let texts: Vec<_> = self.columns.iter().map(Column::to_string).collect();
+        let by = format!(" by {:?}", self.key);
+        let columns = Columns { list: list.collect(), ending: format!("{by} in {shape}") };
+        graph.columns.insert(graph.stages.len(), columns);
+        graph.add_stage(windowing::stage(kind, shape, &(texts.join(", ") + &by), self));
+    }
+
+    /// Returns the number of cells in a new summary.
+    fn width(&self) -> usize {
+        self.columns.iter().map(|column| column.slot + 1).max().unwrap_or(0)
+    }
+
+    /// Returns the columns with their cells. A summary from before a deploy may lack some.
+    fn columns_in<'a>(&'a self, cells: &'a [Cell]) -> impl Iterator<Item = (&'a Column, &'a Cell)> {
+        self.columns.iter().filter_map(|column| Some((column, cells.get(column.slot)?)))
+    }
+
     /// Replaces each list of states by one state.
     async fn merge_in_python(
         &self,
@@ -188,7 +249,10 @@ impl Aggregates {
 impl Column {
     fn cell_of(&self, event: &Json, stamp: &Stamp) -> Result<Cell, String> {
         let Some(field) = &self.field else { return Ok(Cell::Count(1)) };
-        let json = keys::field(&event.text, field)?;
+        let json = match keys::field(&event.text, field) {
+            Err(_) if self.optional => "null",
+            found => found?,
+        };
         let scalar = || Scalar::of(json).map_err(|why| format!("in the field {field:?}, {why}"));
         Ok(match self.function {
             _ if json == "null" => Cell::Empty,

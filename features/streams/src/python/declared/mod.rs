@@ -22,7 +22,6 @@ use crate::declared::lookup::Lookup;
 use crate::declared::retractions::add_changes;
 use crate::declared::shape::Shape;
 use crate::declared::top::Top;
-use crate::declared::windowing;
 use crate::define::{Key, compound_key};
 use crate::graph::Graph;
 use crate::steps::Step;
@@ -58,8 +57,12 @@ pub(super) enum DeclaredCall {
         prefix: Option<String>,
     },
     Changes,
-    /// A digest of the functions that the results of the last stage pass.
+    /// The digest that release 0.5.0 has of the functions that the results of the last stage pass.
     Version(String),
+    /// A digest of those that they have passed so far.
+    Way(String),
+    /// The name of a column of the user's own in the last stage, and a digest of its class.
+    OwnColumn(String, String),
 }
 
 #[derive(Deserialize)]
@@ -76,15 +79,13 @@ impl DeclaredCall {
             Self::Aggregate { kind, key, windows, columns, finish } => {
                 graph.add_step(group_step(kind, key));
                 let shape = graph.shape_or_mistake(windows.shape());
-                let names: Vec<_> = columns.iter().map(Column::to_string).collect();
-                let what = format!("{} by {key:?}", names.join(", "));
                 let aggregates = Aggregates {
                     key: key.clone(),
                     columns: columns.clone(),
                     finish: *finish,
                     code: code.clone(),
                 };
-                graph.add_stage(windowing::stage(kind, shape, &what, aggregates));
+                aggregates.add_to(graph, kind, shape);
             }
             Self::Top { kind, key, count, by } => {
                 graph.add_step(group_step(kind, key));
@@ -119,6 +120,11 @@ impl DeclaredCall {
             }
             Self::Lookup { table, on, prefix } => {
                 lookup(on, prefix.clone()).add_to(graph, table.table(on, code));
+            }
+            Self::Way(digest) => graph.retractions.trail.digest = Some(digest.clone()),
+            Self::OwnColumn(name, digest) => {
+                graph.retractions.trail.digest = Some(digest.clone());
+                graph.add_destination(&format!("the column {name}"));
             }
             Self::Version(digest) => {
                 graph.retractions.versions.insert(graph.stages.len() - 1, digest.clone());

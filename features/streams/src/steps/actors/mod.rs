@@ -204,7 +204,7 @@ impl<A: StreamActor> KeyedActors<A> {
         let mut bytes = Vec::new();
         let written = catch_panic(|| match form {
             Form::State => encode(actor, &mut bytes),
-            Form::View => serde_json::to_writer(&mut bytes, &actor.view(now))
+            _ => serde_json::to_writer(&mut bytes, &actor.view(now))
                 .map_err(|error| error.to_string()),
         });
         written.flatten().map(|()| Some(bytes.into())).map_err(Halt::stuck)
