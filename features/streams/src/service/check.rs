@@ -6,6 +6,7 @@ use mobula_node::check::{Description, Effect, Finding};
 use serde::{Deserialize, Serialize};
 
 use crate::declared::columns::NewFields;
+use crate::declared::sides::Sides;
 use crate::format::Computed;
 use crate::graph::Graph;
 use crate::steps::Fields;
@@ -25,6 +26,8 @@ struct Outline {
     /// The kinds in their order.
     #[serde(default)]
     kinds: Vec<String>,
+    #[serde(default)]
+    sides: Sides,
 }
 
 pub(super) fn describe(stream: &str, graph: &Graph, program: &mut Description) {
@@ -36,7 +39,7 @@ pub(super) fn describe(stream: &str, graph: &Graph, program: &mut Description) {
 
 pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Vec<Finding> {
     let old = running.fact(&fact(stream)).and_then(|json| serde_json::from_str(json).ok());
-    let Some(Outline { sources, stages, declared, computed, kinds }) = old else {
+    let Some(Outline { sources, stages, declared, computed, kinds, sides }) = old else {
         return Vec::new();
     };
     let (new, mut findings) = (Outline::of(graph), Vec::new());
@@ -57,6 +60,12 @@ pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Ve
         (it.is_some() || declared.contains_key(*kind)) && !new.stages.contains_key(*kind)
     }) {
         find(Effect::Lost, format!("it would be stuck until `accept` deletes the state of {kind}"));
+    }
+    for (kind, source) in graph.moved_sources(&sides) {
+        let text = format!(
+            "{source} no longer feeds its side of {kind}, so it would be stuck until `accept` deletes that state"
+        );
+        find(Effect::Lost, text);
     }
     for (number, kind) in new.kinds.iter().enumerate() {
         let columns = graph.columns.get(&number).zip(declared.get(kind));
@@ -182,6 +191,7 @@ impl Outline {
             declared: declared.collect(),
             computed: computed.collect(),
             kinds: graph.kinds(),
+            sides: graph.sides(),
         }
     }
 }
