@@ -95,9 +95,10 @@ class Sides(StreamCase):
         with joined(b, a) as stream:
             eventually(lambda: stream.status().state == "stuck")
             stream.accept()
-            self.side("a", 9_000, 20_000), self.side("b", 9_001, 20_000)
+            self.side("a", 20_000)
+            self.side("b", 20_000)
             eventually(lambda: len(written(self.folder / "out")) > 1)
-        pair = {"time": 9_001, "id": 1, "b": 9_001, "0_time": 9_000, "0_a": 9_000}
+        pair = {"time": 5_000, "id": 1, "b": 5_000, "0_time": 5_000, "0_a": 5_000}
         self.assertEqual(written(self.folder / "out")[1:], [pair])
 
     def test_a_side_without_time_is_reported(self):
