@@ -150,7 +150,7 @@ pub(crate) struct Computed {
 }
 
 /// How the results of a declared stage reach a sink or the next stage.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Way {
     /// What is known of the steps that change or drop them. In Python, it is empty if there are none.
     pub(crate) steps: String,

@@ -310,7 +310,7 @@ impl Graph {
             .collect();
         let shape =
             (SITES_VERSION, self.source_names(), self.steps[0].len(), stages, self.sink_names());
-        crc32fast::hash(format!("{shape:?}").as_bytes())
+        crc32fast::hash(format!("{shape:?} {:?}", self.retractions.ways).as_bytes())
     }
 
     pub(crate) fn checkpoint_interval(&self) -> Duration {

@@ -10,11 +10,14 @@ import ast
 import dis
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import takewhile
+from pathlib import Path
 from types import CodeType, FunctionType
 from typing import Any
 
-from .._runtime.sources import imports_in
+from .._imported import own_specs
+from .._runtime.sources import Source, imports_in
 from .._runtime.version import WithoutAnnotations, is_imported, version_of
 from .aggregates import OwnAggregates
 from .parts import Part
@@ -59,6 +62,15 @@ def with_versions(calls: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
 
 class Behaviour(WithoutAnnotations):
     """Leaves out comments, docstrings, positions, and the parts of a module that a function does not use."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        # There is no snapshot while a node imports its app.
+        self.modules = dict(self.modules)
+        for name, spec in own_specs():
+            with suppress(OSError):
+                text = getattr(spec.loader, "text", None) or Path(spec.origin).read_bytes()
+                self.modules.setdefault(name, Source(spec.origin, text))
 
     def parts(self, value: Any) -> list[bytes]:
         if isinstance(value, CodeType):

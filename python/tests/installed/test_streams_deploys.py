@@ -134,6 +134,16 @@ class Columns(Deploying):
         self.deploy(chain(x=sum_of("v")), [3, 31, 80])
         self.assertEqual(self.table("n", "x"), {20: (3, None), 40: (1, 31)})
 
+    def test_a_corrected_top_list_has_null_in_results_from_before_a_new_column(self):
+        def best(**new):
+            windows = self.events.group_by("v").tumbling(0.01).aggregate(n=count(), **new)
+            return windows.group_by().top(2, by="n").changes()
+
+        self.deploy(best(), [1, 2, 11, 12])
+        self.deploy(best(x=sum_of("v")), [2, 13])
+        rows = [(it["v"], it["n"], it["x"], it["retracted"]) for it in written(self.folder / "out")[-2:]]
+        self.assertEqual(rows, [(2, 2, None, False), (1, 1, None, False)])
+
     def test_generated_deploys_keep_each_column_that_they_do_not_change(self):
         for seed in chosen_seeds(1):
             with self.subTest(seed=seed):

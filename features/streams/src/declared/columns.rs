@@ -4,6 +4,7 @@
 //! - **DC-2** A column is null in each window of which it may have missed a part.
 
 use super::Declaration;
+use super::shape::Shape;
 use crate::format::{Computed, Slot};
 use crate::time::Millis;
 
@@ -15,9 +16,11 @@ pub(crate) struct Columns {
     pub(crate) list: Vec<Column>,
     /// What follows them in the declaration, namely the key and the windows.
     pub(crate) ending: String,
+    pub(crate) shape: Shape,
 }
 
 pub(crate) struct Column {
+    pub(crate) name: String,
     /// Its name and how it is computed, as in `total=sum(amount)`.
     pub(crate) text: String,
     /// The fields that it depends on, unless the user's code reads them.
@@ -37,7 +40,7 @@ pub(crate) struct Edits {
 #[derive(Default)]
 pub(crate) struct NewFields {
     /// Each has a name, that time, and whether this deploy has replaced it.
-    pub(crate) list: Vec<(String, Millis, bool)>,
+    list: Vec<(String, Millis, bool)>,
     /// Whether code may have used them for other fields.
     pub(crate) have_passed_code: bool,
 }
@@ -67,11 +70,12 @@ impl Columns {
         format!("{plain}{}", if slots == self.slots() { "" } else { REARRANGED })
     }
 
-    /// Gives each column a slot. The state has events up to `now`, if it has any, and keeps them for `keep`.
+    /// Gives each column a slot. The state has events up to `now`, if it has any.
     pub(crate) fn arrange(
         &self,
         slots: &mut Vec<Slot>,
-        (now, keep): (Option<Millis>, Millis),
+        now: Option<Millis>,
+        lateness: Millis,
         input: &NewFields,
     ) -> Edits {
         let mut edits = Edits::default();
@@ -82,6 +86,7 @@ impl Columns {
             }
         }
         // Once the cells in a slot have expired, it can take another column.
+        let keep = self.shape.length_max().saturating_add(lateness);
         let is_free =
             |slot: &Slot| slot.removed_at.is_some_and(|at| Some(at.saturating_add(keep)) < now);
         for column in &self.list {
@@ -95,7 +100,8 @@ impl Columns {
             }
             let new = Slot::of(&column.text, now.max(input.null_until(column, true)));
             let was_sent = slots.iter().any(|slot| slot.name() == new.name() && !is_free(slot));
-            if was_sent { &mut edits.replaced } else { &mut edits.added }.push(new.name().into());
+            let names = if was_sent { &mut edits.replaced } else { &mut edits.added };
+            names.push(new.name().to_owned());
             match slots.iter_mut().find(|slot| is_free(slot)) {
                 Some(free) => *free = new,
                 None => slots.push(new),
@@ -107,7 +113,8 @@ impl Columns {
 
 impl Edits {
     /// Whether a retraction could go another way than its result has, or take another value back (DQ-4).
-    pub(crate) fn change_retractions(&self, has_code_after: bool) -> bool {
+    pub(crate) fn change_retractions(&self, stage: &Computed) -> bool {
+        let has_code_after = stage.ways.iter().flatten().any(|(_, way)| !way.steps.is_empty());
         !self.replaced.is_empty() || (has_code_after && !self.removed.is_empty())
     }
 }

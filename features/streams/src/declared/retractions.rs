@@ -35,19 +35,12 @@ impl Computed {
     /// Whether a retraction could now go another way than its result has (DQ-4). It cannot if destinations have
     /// only been removed, or only been added and ignore the retraction of a result that they never got.
     pub(crate) fn is_rerouted_in(&self, present: &Self) -> bool {
-        let is_harmless =
-            self.ways.as_ref().zip(present.ways.as_ref()).is_some_and(|(old, new)| {
-                let mut added =
-                    new.iter().filter(|(name, way)| old.get(*name) != Some(way)).peekable();
-                let are_all_kept = old.iter().all(|(name, way)| new.get(name) == Some(way));
-                added.peek().is_none() || (are_all_kept && added.all(|(_, way)| !way.has_changes))
-            });
-        self.route != present.route && !is_harmless
-    }
-
-    /// Whether functions get its results.
-    pub(crate) fn has_code_after(&self) -> bool {
-        self.ways.iter().flatten().any(|(_, way)| !way.steps.is_empty())
+        let (Some(old), Some(new)) = (&self.ways, &present.ways) else {
+            return self.route != present.route;
+        };
+        let are_all_kept = old.iter().all(|(name, way)| new.get(name) == Some(way));
+        let mut added = new.iter().filter(|(name, way)| old.get(*name) != Some(way));
+        added.any(|(_, way)| !are_all_kept || way.has_changes)
     }
 }
 

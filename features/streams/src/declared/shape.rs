@@ -76,7 +76,7 @@ impl Shape {
     }
 
     /// Returns how far that can be from the time.
-    pub(crate) fn length_max(self) -> Millis {
+    pub(super) fn length_max(self) -> Millis {
         match self {
             Self::Hopping { length, .. } | Self::Sessions(length) => length,
             Self::Days(_) => DAY + 3 * HOUR,

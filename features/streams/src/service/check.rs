@@ -71,7 +71,7 @@ pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Ve
         let columns = graph.columns.get(&number).zip(declared.get(kind));
         let edits = columns.and_then(|(columns, former)| {
             let mut slots = columns.stored(former, &[])?;
-            Some(columns.arrange(&mut slots, (Some(0), 0), &NewFields::default()))
+            Some(columns.arrange(&mut slots, Some(0), 0, &NewFields::default()))
         });
         if let Some(edits) = &edits {
             for name in edits.added.iter().chain(&edits.replaced) {
@@ -86,7 +86,7 @@ pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Ve
             let earlier = kinds.iter().take_while(|other| *other != kind);
             let earlier = earlier.filter(|it| declared.contains_key(*it) || new.kinds.contains(it));
             let is_final = former.is_rerouted_in(present)
-                || edits.as_ref().is_some_and(|it| it.change_retractions(former.has_code_after()))
+                || edits.as_ref().is_some_and(|it| it.change_retractions(present))
                 || !earlier.eq(&new.kinds[..number]);
             if former.lateness > 0 && (is_final || present.lateness == 0) {
                 let which = if present.lateness == 0 { "all its" } else { "its earlier" };

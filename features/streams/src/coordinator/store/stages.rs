@@ -3,7 +3,6 @@
 use std::mem::take;
 
 use super::Store;
-use crate::declared::Reach;
 use crate::declared::columns::NewFields;
 use crate::error::{Halt, Repair};
 use crate::format::{Gap, History, Slot, Tick};
@@ -108,22 +107,16 @@ impl Store {
                 let former = former.get(&kind).filter(|_| !is_new);
                 let mut is_final =
                     follows_new_stage || former.is_some_and(|it| it.is_rerouted_in(&present));
-                if let Some((columns, Reach::Window(shape))) =
-                    graph.columns.get(&number).map(|it| (it, declaration.reach))
-                {
+                if let Some(columns) = graph.columns.get(&number) {
                     let now = passed_until.filter(|_| !is_new);
-                    let keep = shape.length_max().saturating_add(lateness);
                     gap.slots = slots.filter(|_| now.is_some()).unwrap_or_default();
-                    let edits = columns.arrange(&mut gap.slots, (now, keep), &new_fields);
-                    is_final |= edits.change_retractions(present.has_code_after());
+                    let edits = columns.arrange(&mut gap.slots, now, lateness, &new_fields);
+                    is_final |= edits.change_retractions(&present);
                     present.declaration = columns.declaration(&declaration.text, &gap.slots);
                     new_fields = NewFields::of(&gap.slots, &edits);
                 }
-                new_fields.pass(
-                    declaration,
-                    &present,
-                    graph.stages.get(number + 1).map(|it| it.kind()),
-                );
+                let next = graph.stages.get(number + 1).map(|it| it.kind());
+                new_fields.pass(declaration, &present, next);
                 match former {
                     Some(_) if is_final => {
                         gap.final_until = watermark.max(sent_early.map(|time| time + 1));

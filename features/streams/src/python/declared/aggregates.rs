@@ -45,7 +45,7 @@ pub(in crate::python) struct Column {
     /// Whether an event without that field counts as one with null.
     #[serde(default)]
     optional: bool,
-    /// The index of its cell. It has none if the stream is stuck, and the state is from other columns.
+    /// The index of its cell, which [`Aggregation::arranged`] sets.
     #[serde(skip)]
     slot: usize,
     /// It is null in the windows that begin by this time.
@@ -121,7 +121,8 @@ impl Aggregation for Aggregates {
 
     fn summary_of(&self, event: Json, stamp: &Stamp) -> Result<Vec<Cell>, String> {
         let mut cells = vec![Cell::Empty; self.width()];
-        for column in &self.columns {
+        // An event from before a column counts only in windows in which that is null, and may lack its field.
+        for column in self.columns.iter().filter(|it| it.since < Some(stamp.own_time())) {
             cells[column.slot] = column.cell_of(&event, stamp)?;
         }
         Ok(cells)
@@ -201,13 +202,14 @@ impl Aggregation for Aggregates {
 impl Aggregates {
     pub(super) fn add_to(self, graph: &mut Graph, kind: &str, shape: Shape) {
         let list = self.columns.iter().map(|column| columns::Column {
+            name: column.name.clone(),
             text: column.to_string(),
             fields: (!matches!(column.function, Function::Own { .. }))
                 .then(|| self.key.iter().chain(&column.field).cloned().collect()),
         });
         let texts: Vec<_> = self.columns.iter().map(Column::to_string).collect();
         let by = format!(" by {:?}", self.key);
-        let columns = Columns { list: list.collect(), ending: format!("{by} in {shape}") };
+        let columns = Columns { list: list.collect(), ending: format!("{by} in {shape}"), shape };
         graph.columns.insert(graph.stages.len(), columns);
         graph.add_stage(windowing::stage(kind, shape, &(texts.join(", ") + &by), self));
     }

@@ -89,15 +89,15 @@ impl DeclaredCall {
             }
             Self::Top { kind, key, count, by } => {
                 graph.add_step(group_step(kind, key));
-                let field = by.clone();
+                let (field, columns) = (by.clone(), columns_so_far(graph));
                 let top = Top {
                     count: *count,
                     key_of: Arc::new(|result: &Json| result.key.clone()),
                     score_of: Box::new(move |result| {
                         Scalar::of(keys::field(&result.text, &field)?)
                     }),
-                    ranked: Box::new(|rank, result| {
-                        Row::of(&result)?.with("rank", &rank.to_string())
+                    ranked: Box::new(move |rank, result| {
+                        Row::of(&result)?.completed(&columns).with("rank", &rank.to_string())
                     }),
                 };
                 top.add_to(graph, kind, &format!("of {by} by {key:?}"));
@@ -108,12 +108,13 @@ impl DeclaredCall {
                 right.add_step(join_step(kind, on));
                 let key_of = Arc::new(|event: &Json| event.key.clone());
                 let naming = Naming::new(kind.clone(), on, prefix.clone());
+                let columns = columns_so_far(graph);
                 let join = Join {
                     left_key: key_of.clone(),
                     right_key: key_of,
                     within: *within,
                     combine: Box::new(move |left, right, scope| {
-                        Row::of(left)?.joined(&Row::of(right)?, &naming, scope)
+                        Row::of(left)?.completed(&columns).joined(&Row::of(right)?, &naming, scope)
                     }),
                 };
                 join.add_to(graph, right, kind, &format!("a join on {on:?}"));
@@ -144,6 +145,15 @@ impl WindowsSpec {
             Self::Sessions(gap) => Shape::sessions(*gap),
         }
     }
+}
+
+/// Returns the columns of the last stage, unless functions follow it. The next stage may hold results from before
+/// a deploy that has added some.
+fn columns_so_far(graph: &Graph) -> Vec<String> {
+    let is_direct = graph.retractions.trail.digest.as_deref() == Some("");
+    let last = graph.stages.len().checked_sub(1).filter(|_| is_direct);
+    let columns = last.and_then(|stage| graph.columns.get(&stage));
+    columns.iter().flat_map(|it| &it.list).map(|column| column.name.clone()).collect()
 }
 
 /// Returns the step that gives each event its key. As in SQL, null is a key like any other.
