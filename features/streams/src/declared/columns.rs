@@ -1,7 +1,7 @@
 //! Matches the columns of an aggregate by name with the cells that earlier versions of a program have stored.
 //!
-//! - **DC-1** The cells of a column stay in one *slot*, in whatever order the program lists its columns.
-//! - **DC-2** A column is null in each window of which it may have missed a part.
+//! The cells of a column stay in one *slot*, in whatever order the program lists its columns. A column is null in
+//! each window of which it may have missed a part.
 
 use super::Declaration;
 use super::shape::Shape;
