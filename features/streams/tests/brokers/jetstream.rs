@@ -7,7 +7,10 @@ use async_nats::ConnectOptions;
 use async_nats::jetstream::stream::{Config, RetentionPolicy};
 use async_nats::jetstream::{self, Context};
 use mobula_connectors::{Input, JetStreamInput};
+use mobula_durable::{Durable, DurableBuilder, Journal};
+use mobula_node::Node;
 use mobula_node::testing::eventually;
+use mobula_streams::{Sink, Source, StreamState, Streams, StreamsBuilder, StreamsNode};
 use tempfile::TempDir;
 use test_support::{ChildGuard, needs, skip};
 
@@ -82,8 +85,7 @@ impl Server {
     /// Before August 2026, the server reports another time of creation after these steps.
     async fn edit_between_restarts(&mut self) {
         self.restart().await;
-        let config = self.config().await;
-        let edited = Config { max_consumers: config.max_consumers.max(99) + 1, ..config };
+        let edited = Config { description: Some("edited".into()), ..self.config().await };
         self.context.update_stream(edited).await.unwrap();
         self.restart().await;
     }
@@ -215,6 +217,30 @@ async fn a_new_stream_is_noticed_while_it_is_empty_and_after_it_was_edited() {
     }
     server.edit_between_restarts().await;
     assert!(is_new(&filled).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_journal_knows_its_stream_after_an_edit_and_the_expiry_of_all_that_was_read() {
+    let Some(mut server) = Server::start().await else { return };
+    let folder = tempfile::tempdir().unwrap();
+    for sent in 1..=2 {
+        let source = Source::<u64>::jetstream(&server.url, "SHOP");
+        let source = source.option("user", "me").option("password", "secret");
+        let streams = Streams::new()
+            .stream("sales", source.write(Sink::json_lines(folder.path().join("out"))));
+        let durable = Durable::new(Journal::open(folder.path().join("journal.db")).await.unwrap());
+        let node = Node::builder().durable(durable).streams(streams).start().await.unwrap();
+        server.send("shop.paid", [sent]).await;
+        let status = eventually(async || {
+            let status = node.stream("sales").status().await.ok();
+            status.filter(|it| it.records == sent || it.state == StreamState::Stuck)
+        })
+        .await;
+        assert_eq!(status.records, sent, "{:?}", status.reason);
+        node.stop().await;
+        server.edit_between_restarts().await;
+        server.purge_before(sent + 1).await;
+    }
 }
 
 #[tokio::test]
