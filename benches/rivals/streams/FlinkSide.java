@@ -17,6 +17,7 @@ import org.apache.flink.core.memory.*;
 import org.apache.flink.runtime.state.StateInitializationContext;
 import org.apache.flink.runtime.state.StateSnapshotContext;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.core.JsonFactory;
+import org.apache.flink.streaming.api.datastream.DataStream;
 import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 import org.apache.flink.streaming.api.functions.sink.v2.DiscardingSink;
 import org.apache.flink.streaming.api.operators.*;
@@ -37,11 +38,11 @@ public class FlinkSide {
                 COUNT, Long.toUnsignedString(DIGEST.get()), (END.get() - START.get()) / 1e9, CHECKPOINTS);
     }
 
-    static void run(String file, long disorder, String folder) throws Exception {
+    static StreamExecutionEnvironment environment(String interval, String folder) {
         var config = Configuration.fromMap(Map.of(
                 "state.backend.type", "hashmap",
-                "execution.checkpointing.interval", "10 s",
-                "execution.checkpointing.min-pause", "10 s",
+                "execution.checkpointing.interval", interval,
+                "execution.checkpointing.min-pause", interval,
                 "execution.checkpointing.mode", "EXACTLY_ONCE",
                 "execution.checkpointing.dir", "file://" + folder + "/checkpoints",
                 "pipeline.object-reuse", "true",
@@ -51,13 +52,21 @@ public class FlinkSide {
                 "jobmanager.bind-host", "taskmanager.host", "taskmanager.bind-host")) {
             config.setString(name, "127.0.0.1");
         }
-        var env = StreamExecutionEnvironment.createLocalEnvironment(2, config);
+        return StreamExecutionEnvironment.createLocalEnvironment(2, config);
+    }
+
+    static DataStream<Payment> payments(StreamExecutionEnvironment env, String file) {
         var lines = FileSource.forRecordStreamFormat(new TextLineInputFormat(), new Path(file)).build();
+        // On two cores, handing the lines to two parsers costs more than it gains.
+        return env.fromSource(lines, WatermarkStrategy.noWatermarks(), "payments").setParallelism(1)
+                .map(FlinkSide::parse, TypeInformation.of(Payment.class)).setParallelism(1);
+    }
+
+    static void run(String file, long disorder, String folder) throws Exception {
+        var env = environment("1 s", folder);
         var type = TypeInformation.of(Payment.class);
         WatermarkStrategy<Payment> watermarks = context -> new Watermarks(disorder);
-        // On two cores, handing the lines to two parsers costs more than it gains.
-        env.fromSource(lines, WatermarkStrategy.noWatermarks(), "payments").setParallelism(1)
-                .map(FlinkSide::parse, type).setParallelism(1)
+        payments(env, file)
                 .assignTimestampsAndWatermarks(watermarks)
                 .keyBy(payment -> payment.card).transform("card", type, new Stage(true))
                 .keyBy(payment -> payment.merchant).transform("merchant", type, new Stage(false))

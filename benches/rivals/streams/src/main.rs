@@ -1,6 +1,7 @@
 //! Streams beside a plain loop, Flink, Bytewax and Quix Streams. `../README.md` describes the method.
 
 mod job;
+mod keys;
 mod load;
 mod ours;
 mod sides;
@@ -14,10 +15,6 @@ use tokio::runtime::Runtime;
 
 use crate::job::Run;
 use crate::load::Load;
-
-/// The manual recommends it for streams. The plain loop has it too.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Measures streams. Set TMPDIR to a folder on the disk to be measured.
 ///
@@ -64,6 +61,10 @@ enum Bench {
     /// 200,000 sorted events from one partition of the test broker, in Python.
     #[value(name = "stream_python_kafka")]
     PythonKafka,
+    /// A declared window of a day for each of two million cards, from Python: the rate, and the peak memory
+    /// for each card.
+    #[value(name = "stream_keys")]
+    Keys,
     /// From the producer to the sink at 50,000 events/s: the median (us) and the 99th percentile (ms).
     #[value(name = "stream_latency")]
     Latency,
@@ -140,6 +141,10 @@ fn turn(who: Who, bench: Bench, loads: &Loads, folder: &Path) -> Outcome<Vec<Sam
         (Who::Bytewax, Bench::Python) => rate(tenth, sides::bytewax(sorted, folder)?),
         (Who::Mobula, Bench::PythonKafka) => rate(topic, sides::mobula_from_topic(topic, folder)?),
         (Who::Quix, Bench::PythonKafka) => rate(topic, sides::quix(topic, folder)?),
+        (Who::Mobula, Bench::Keys) => keys::measure(sides::mobula_with_keys()?, full.scale, folder),
+        (Who::Flink, Bench::Keys) => {
+            keys::measure(sides::flink_with_keys(folder)?, full.scale, folder)
+        }
         (Who::Mobula, Bench::Latency) => block_on(ours::latency(live, folder)),
         (Who::Mobula, Bench::Recovery) => block_on(ours::recovery(live, folder)),
         (Who::Mobula, Bench::Growth) => growth(tenth, full),

@@ -25,15 +25,12 @@ use crate::topic::{self, Topic};
 const STREAM: &str = "features";
 const PATIENCE: Duration = Duration::from_secs(60);
 const WARM_UP_MS: u64 = 2_000;
-/// As in `FlinkSide.java`. At the default of 1 s, Mobula would lengthen its pauses and Flink would not.
-const FILE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn file(input: &Path, disorder_ms: u64, folder: &Path) -> Outcome<Run> {
     let start = Instant::now();
     let job = features(Source::json_lines(input), disorder_ms);
-    let cluster =
-        Cluster::start(job.checkpoint_interval(FILE_CHECKPOINT_INTERVAL), 1, folder).await?;
+    let cluster = Cluster::start(job, 1, folder).await?;
     let (stream, mut times) = (cluster.node.stream(STREAM), HashSet::new());
     // The checkpoint that ends the stream follows the last result, and so does not count.
     while timeout(STATUS_INTERVAL, stream.finished()).await.ok().transpose()?.is_none() {

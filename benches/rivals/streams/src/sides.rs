@@ -19,17 +19,37 @@ pub(crate) fn mobula(load: &Load, folder: &Path) -> Outcome<Run> {
 }
 
 pub(crate) fn flink(load: &Load, warm_up: &Load, folder: &Path) -> Outcome<Run> {
+    let mut java = java(folder)?;
+    java.args(["-Xms3g", "-Xmx3g", "-XX:+AlwaysPreTouch", "FlinkSide"]);
+    run(java.args(input(warm_up)?).args(input(load)?).arg(folder))
+}
+
+pub(crate) fn mobula_with_keys() -> Outcome<Command> {
+    let mut python = isolated(python_with("mobula", &MOBULA_PACKAGES)?);
+    python.env("MOBULA_BINARY", rivals_harness::mobula()?);
+    python.arg(format!("{PACKAGE}/python/mobula_keys.py"));
+    Ok(python)
+}
+
+pub(crate) fn flink_with_keys(folder: &Path) -> Outcome<Command> {
+    let mut java = java(folder)?;
+    java.args(["-Xmx3g", "FlinkKeys"]);
+    Ok(java)
+}
+
+/// Compiles Flink's sides into a folder, and returns a command that finds them.
+fn java(folder: &Path) -> Outcome<Command> {
     let mut python = Command::new(python_with("flink", &["apache-flink-libraries==2.3.0"])?);
     let site = printed(python.args(["-c", "import site; print(site.getsitepackages()[0])"]))?;
     let classes = format!("{}/pyflink/lib/*:{}", site.trim(), folder.display());
-    let source = Path::new(PACKAGE).join("FlinkSide.java");
+    let sources = ["FlinkSide.java", "FlinkKeys.java"].map(|it| Path::new(PACKAGE).join(it));
     printed(
-        Command::new("javac").args(["-proc:none", "-cp", &classes, "-d"]).arg(folder).arg(source),
+        Command::new("javac").args(["-proc:none", "-cp", &classes, "-d"]).arg(folder).args(sources),
     )?;
     let mut java = isolated("java");
-    java.args(["-Xms3g", "-Xmx3g", "-XX:+UseParallelGC", "-XX:+AlwaysPreTouch", "-cp", &classes]);
+    java.args(["-XX:+UseParallelGC", "-cp", &classes]);
     java.arg(format!("-Djava.io.tmpdir={}", folder.display()));
-    run(java.arg("FlinkSide").args(input(warm_up)?).args(input(load)?).arg(folder))
+    Ok(java)
 }
 
 pub(crate) fn mobula_in_python(load: &Load, folder: &Path) -> Outcome<Run> {
