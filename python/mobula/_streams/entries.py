@@ -15,6 +15,7 @@ from .._durable.kept import Kept
 from .._durable.reading import Doubt, Mismatch
 from .._serving.answers import encode
 from .actors import keep_of, kind_of
+from .calls import CallLog
 from .cursor import Cursor
 from .errors import StreamStuck, explained
 from .events import encode_plain
@@ -31,9 +32,20 @@ NEVER = -(1 << 60)
 
 
 class Entry:
-    __slots__ = ("calls", "cut", "kept", "last_event", "past", "snapshot", "state", "timers", "woken_at")
+    __slots__ = (
+        "calls",
+        "cut",
+        "kept",
+        "last_event",
+        "past",
+        "since",
+        "snapshot",
+        "state",
+        "timers",
+        "woken_at",
+    )
 
-    def __init__(self, state: Any, last_event: int, timers: set[int] | None = None) -> None:
+    def __init__(self, state: Any, last_event: int, since: int = 0, timers: set[int] | None = None) -> None:
         #: The actor, or its JSON until the first event after a restart.
         self.state = state
         self.last_event, self.timers = last_event, timers
@@ -48,7 +60,9 @@ class Entry:
         self.woken_at = NEVER
         #: The state as it was last stored, with the time of the key's last event then. A new key has none.
         self.snapshot: tuple[str, int] | None = (state, last_event) if type(state) is str else None
-        #: The calls that have succeeded since then, in the forms that `undo.py` describes.
+        #: The position from which the events of its key in the log of the stage are its own.
+        self.since = since
+        #: Its other calls that have succeeded since the snapshot, in the forms that `undo.py` describes.
         self.calls: list[tuple[Any, ...]] = []
 
     def hide(self, time: int, gap: int) -> None:
@@ -68,9 +82,9 @@ class Entry:
             starts, ends = zip(*windows, *([self.cut] if self.cut else []))
             self.past, self.cut = self.past or (NEVER, NEVER), (max(starts), max(ends))
 
-    def is_new(self) -> bool:
-        """Whether no call has succeeded for it since it was created."""
-        return self.snapshot is None and not self.calls
+    def is_new(self, position: int) -> bool:
+        """Whether no call has succeeded for it between its creation and the event at a position."""
+        return self.snapshot is None and not self.calls and self.since >= position
 
     def is_hidden(self) -> bool:
         return self.timers is not None and HIDDEN in self.timers
@@ -88,8 +102,7 @@ class Entries:
         self.live_timers = 0
         #: Whether any key has been hidden. Otherwise no event has to look for that.
         self.has_hidden_keys = False
-        #: About how large the calls of all keys are.
-        self.logged_bytes = 0
+        self.log = CallLog()
 
     def restore(self, sections: Iterable[list[Any]]) -> list[str]:
         for section in sections:
@@ -98,7 +111,7 @@ class Entries:
                 timers = timers[3:] if past else timers
                 cut = (timers[1], timers[2]) if timers[:1] == [CUT] else None
                 timers = timers[3:] if cut else timers
-                self.entries[key] = entry = Entry(state, last_event, set(timers) or None)
+                self.entries[key] = entry = Entry(state, last_event, timers=set(timers) or None)
                 entry.past, entry.cut = past, cut
                 self.has_hidden_keys |= timers == [HIDDEN]
                 for time in timers:
@@ -121,7 +134,8 @@ class Entries:
             past = (PAST, *entry.past) if entry.past else ()
             cut = (CUT, *entry.cut) if entry.cut else ()
             keys.append((key, entry.last_event, (*past, *cut, *(entry.timers or ()))))
-        self.changed, self.logged_bytes = set(), 0
+        self.changed = set()
+        self.log.clear()
         return [*states, encode_plain(keys)]
 
     def take_snapshot(self, key: str, entry: Entry) -> str:
@@ -133,15 +147,23 @@ class Entries:
             stored = self.encoded(key, entry.state, entry.kept)
         finally:
             current.called_until = None
-        entry.snapshot, entry.calls = (stored, entry.last_event), []
+        entry.snapshot, entry.since, entry.calls = (stored, entry.last_event), self.log.position, []
         return stored
 
     def take_snapshots(self, keys: Iterable[str]) -> None:
         """The next checkpoint reports a state that cannot be stored, and until then its calls remain."""
         for key in keys:
-            if (entry := self.entries.get(key)) and entry.calls:
-                with suppress(StreamStuck):
+            if entry := self.entries.get(key):
+                try:
                     self.take_snapshot(key, entry)
+                except StreamStuck:
+                    self.share_log()
+
+    def share_log(self) -> None:
+        """Moves the events in the log to the calls of their keys."""
+        for position, key, time, line in self.log.take_events():
+            if (entry := self.entries.get(key)) and entry.since <= position:
+                entry.calls.append((position, time, line))
 
     def sweep(self, _: object, now: int, lateness: int) -> list[str]:
         """Frees the memory of the expired keys, which the node has removed from its own table."""

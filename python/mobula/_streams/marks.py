@@ -25,6 +25,8 @@ PACKED_BYTES = re.compile(rb"[\xc4-\xc6]")
 class Marks:
     def __init__(self) -> None:
         self.is_on = False
+        #: Does what `encode_event` does, and once marking has started, marks the bytes within the event.
+        self.encode: Callable[[Any], str] = encode_event
         #: The strings of the current event that stand for bytes, by their ids. Code gets them as Base64, and
         #: they are still bytes if it passes them on unchanged. Equal text is no such string.
         self.received: dict[int, str] = {}
@@ -42,10 +44,9 @@ class Marks:
 
         return read_and_note if self.is_on else read
 
-    def encode(self, event: Any) -> str:
-        """Does what `encode_event` does, and marks the bytes within the event."""
+    def encode_with_marks(self, event: Any) -> str:
         text = encode_event(event)
-        if self.is_on and text[0] in "[{" and (self.received or _may_have_bytes(event)):
+        if text[0] in "[{" and (self.received or _may_have_bytes(event)):
             return self._marked(event) or text
         return text
 
@@ -81,7 +82,7 @@ class Marks:
 
 def start_marking(_: object) -> None:
     """As a part of a definition, this makes each process of its stream mark bytes."""
-    marks.is_on = True
+    marks.is_on, marks.encode = True, marks.encode_with_marks
 
 
 def _may_have_bytes(event: Any) -> bool:

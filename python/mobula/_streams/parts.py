@@ -92,10 +92,10 @@ class Function:
             "filter": lambda event: bool(function(event)),
         }
         self.function, self.purpose, self.cursor = adapted.get(purpose, function), purpose, cursor
-        self.encode: Callable[[Any], str] = _encode_items if purpose == "flat_map" else marks.encode
 
     def each(self, events: Iterable[Any]) -> list[str]:
-        function, encode, position, lines = self.function, self.encode, self.cursor.numbers, []
+        function, position, lines = self.function, self.cursor.numbers, []
+        encode = _encode_items if self.purpose == "flat_map" else marks.encode
         for index, event in enumerate(events):
             position[0] = index
             try:

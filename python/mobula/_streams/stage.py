@@ -40,7 +40,7 @@ TIMERS_MAX = 4 << 20
 STATE_BYTES_MAX = 64 << 20
 # Beyond this, snapshots replace the logged calls, since the next checkpoint may be far off.
 CALL_LOG_BYTES = 32 << 20
-# About what a logged call takes beside its event.
+# About what a logged timer takes.
 CALL_BYTES = 100
 
 
@@ -62,15 +62,16 @@ class Stage(Entries):
         current.results, current.missed_until = lateness["results"], missed_until
         current.orders, current.sends_once = work.ctx._orders, sends_once
         current.freed_until = freed_until
+        self.changed.update(keys)
+        self.log.add_round(keys, times, events.lines)
         try:
             work.handle_all(keys, times)
         finally:
             current.orders = current.missed_until = current.freed_until = None
-        self.changed.update(keys)
-        self.logged_bytes += sum(map(len, events.lines)) + CALL_BYTES * (len(keys) + len(work.fired))
-        if self.logged_bytes > CALL_LOG_BYTES:
+        self.log.bytes += CALL_BYTES * len(work.fired)
+        if self.log.bytes > CALL_LOG_BYTES:
             self.take_snapshots(self.changed)
-            self.logged_bytes = 0
+            self.log.clear()
         return work.report()
 
 
@@ -87,6 +88,8 @@ class Round:
     ) -> None:
         self.stage, self.events, self.count, self.ctx = stage, events, len(events.lines), Context()
         self.watermark, self.until = watermark, until
+        #: The position of its first event in the log.
+        self.first = stage.log.position
         #: The own time and the origin of each event that is late or has one, and whether it is skipped.
         self.unusual = {index: rest for index, *rest in unusual}
         self.skipped_timers = skipped_timers
@@ -109,15 +112,13 @@ class Round:
         entries, heap, position = stage.entries, stage.heap, stage.cursor.numbers
         cls, handle, keep = stage.cls, stage.cls.handle, stage.keep
         unusual = self.unusual if self.checked_keys == [] else range(self.count)
-        for index, key, time, line, event in zip(
-            range(self.count), keys, times, self.events.lines, self.events
-        ):
+        for index, key, time, event in zip(range(self.count), keys, times, self.events):
             if overdue or (heap and heap[0][0] <= time):
                 self._fire_before(index, key, time)
             position[0] = ctx._cause = index
             ctx.key, ctx.time, entry = key, time, entries.get(key)
             if entry is None or (keep and not entry.timers and time - entry.last_event >= keep):
-                entry = entries[key] = Entry(cls(), time)
+                entry = entries[key] = Entry(cls(), time, self.first + index)
             elif entry.timers and stage.has_hidden_keys and HIDDEN in entry.timers:
                 self._handle_for_hidden(index, entry, event, time)
                 continue
@@ -132,11 +133,11 @@ class Round:
                 handle(entry.state, event, ctx)
             except Exception as error:
                 end_if_poisoned(error)
+                stage.log.omit(self.first + index)
                 self._give_up(entry, f"{stage.name(key)} has refused it: {explained(error)}")
-            else:
-                entry.calls.append((time, line))
             if ctx._orders:
                 self._obey(entry, time, index)
+        stage.log.position = self.first + self.count
         self._fire_overdue()
         self._fire(self.until)
 
@@ -178,10 +179,10 @@ class Round:
         """Only an event from before a key was forgotten finds its state."""
         time = self.unusual.get(index, [now])[0]
         if self.stage.has_expired(entry, now, current.lateness):
-            return Entry(self.stage.cls(), now)
+            return Entry(self.stage.cls(), now, self.first + index)
         lost_until, hidden_at = entry.past[0] if entry.past else NEVER, entry.last_event
         if time >= hidden_at:
-            lost_until, cut, entry = hidden_at, entry.cut, Entry(self.stage.cls(), now)
+            lost_until, cut, entry = hidden_at, entry.cut, Entry(self.stage.cls(), now, self.first + index)
             entry.cut = cut
         entry.past, entry.timers = (lost_until, hidden_at), None
         return entry
@@ -190,7 +191,8 @@ class Round:
         """Returns whether the handler has succeeded."""
         ctx, doubts = self.ctx, self.doubts
         ctx.time, origin, is_skipped = self.unusual.get(index, (now, None, False))
-        is_overtaken = not entry.is_new() and entry.last_event > ctx.time
+        self.stage.log.omit(self.first + index)
+        is_overtaken = not entry.is_new(self.first + index) and entry.last_event > ctx.time
         entry.last_event = now
         if is_skipped:
             self._give_up(entry, None)
@@ -206,6 +208,7 @@ class Round:
         return has_succeeded
 
     def _fire_before(self, index: int, key: str, now: int) -> None:
+        self.stage.log.position = self.first + index
         # Overdue timers wait for the other events of their moment, which so cause only one revision.
         if now > self.now:
             self._fire_overdue()
@@ -291,7 +294,7 @@ class Round:
                 raise
             refusal = str(error)
         if refusal is None:
-            entry.calls.append((ctx.time, event and event[0], *circumstances(current)))
+            entry.calls.append((stage.log.position, ctx.time, event and event[0], *circumstances(current)))
         current.late_at = current.lost_until = current.cut_at = None
         if refusal is not None:
             self._give_up(entry, refusal)
@@ -326,7 +329,7 @@ class Round:
         if ctx._cause >= self.count:
             # Otherwise the next timer would meet the window that this one should have closed.
             entry.lose_windows(ctx.time)
-        elif entry.is_new():
+        elif entry.is_new(self.stage.log.position):
             ctx.forget()
 
     def _obey(self, entry: Entry, now: int, root: int) -> None:
@@ -376,6 +379,8 @@ class Round:
             entry.hide(self.ctx.time, max((gap for it, gap in orders if it == GAP), default=0))
         elif survey.last_ends or entry.past:
             entry.state, entry.kept, entry.snapshot, entry.calls = stage.cls(), None, None, []
+            # With a past, all its further calls are unusual.
+            entry.since = -NEVER
             entry.lose_windows(min(max(survey.last_ends, default=NEVER), self.ctx.time))
             entry.hide(entry.past[0] if entry.past else NEVER, 0)
         else:

@@ -1,15 +1,16 @@
 """Undoes what a failed handler has done to its state, as `features/streams/src/steps/actors/undo.rs` does.
 
-Copying a state before each call would cost more than most handlers. So each key logs the calls that succeed,
-and after a failure they are repeated on its last snapshot. A logged call has its time and the line of its
-event, or None for a timer. Unless it is a timely event, the values of `CIRCUMSTANCES` follow.
+Copying a state before each call would cost more than most handlers. So the stage logs its calls, and after a
+failure those of the key that have succeeded are repeated on its last snapshot. A logged call has its position,
+its time and the line of its event, or None for a timer. Unless it is a timely event, the values of
+`CIRCUMSTANCES` follow.
 """
 
 from __future__ import annotations
 
 from contextlib import redirect_stdout
 from io import StringIO
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any, Callable
 
 from .actors import Context
@@ -26,10 +27,11 @@ TIMELY = circumstances(Setting())
 def undo(stage: Entries, key: str, entry: Entry, read: Callable[[bytes], Any]) -> None:
     """Gives a key the state that it had after its last logged call."""
     outer = dict(vars(current))
+    stage.share_log()
     stage.load_snapshot(key, entry)
     try:
         with redirect_stdout(StringIO()):
-            for time, line, *unusual in entry.calls:
+            for _, time, line, *unusual in sorted(entry.calls, key=itemgetter(0)):
                 ctx = Context()
                 ctx.key, ctx.time = key, time
                 vars(current).update(zip(CIRCUMSTANCES, unusual or TIMELY))
