@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::batch::{PartitionId, Stamp, hash};
 use crate::declared::sides::Sides;
+use crate::spool::Piece;
 use crate::status::SetAside;
 use crate::time::{Millis, NEVER};
 
@@ -104,6 +105,9 @@ pub(crate) struct History {
     /// Where the last rewind has begun to read early, with the offset and the time that it was asked for.
     #[serde(default)]
     pub(crate) early_starts: Vec<(PartitionId, u64, Millis)>,
+    /// Whether a handler in Rust has ever failed, so that the stages log their calls.
+    #[serde(default)]
+    pub(crate) logs_calls: bool,
 }
 
 /// Where a source continues if it comes back into the definition.
@@ -257,7 +261,7 @@ pub(crate) enum Section {
     Keys {
         kind: String,
         shard: u8,
-        keys: Bytes,
+        keys: Piece,
     },
     Partition(PartitionId, Progress),
     /// Records that wait for the watermark, each with its time and offset.

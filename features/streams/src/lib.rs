@@ -37,6 +37,7 @@ mod protocol;
 pub mod python;
 mod service;
 mod site;
+mod spool;
 mod status;
 mod steps;
 mod time;

@@ -58,6 +58,8 @@ pub(super) struct Attempt<'a> {
     /// The number of the last round that an earlier attempt has recorded.
     last_recorded: u64,
     last_begin: Instant,
+    /// Whether a worker has given up, because it cannot undo a call without a log.
+    needs_log: bool,
     /// Whether a position has moved without any record since the last checkpoint began.
     has_moved: bool,
     /// The last round that was delivered, and when that was or no round was open.
@@ -101,6 +103,7 @@ impl<'a> Attempt<'a> {
             recorded: Some(history.rounds.clone().into()),
             last_recorded: last.number,
             last_begin: Instant::now(),
+            needs_log: false,
             has_moved: false,
             problems: BTreeMap::new(),
             slow_events: BTreeMap::new(),
@@ -140,6 +143,15 @@ impl<'a> Attempt<'a> {
     /// Whether the checkpoint covers all that this attempt has done.
     pub(super) fn is_saved(&self) -> bool {
         self.rounds.begun.number == self.store.history.checkpoint.tick.number
+    }
+
+    /// Prepares the restart with a log of calls, once that is needed and the sinks have all that was computed (UN-3).
+    pub(super) fn ends_for_log(&mut self) -> bool {
+        let ends = self.needs_log && self.rounds.delivered.number == self.rounds.computed.number;
+        if ends {
+            self.store.called_until = self.rounds.delivered.number;
+        }
+        ends
     }
 
     pub(super) fn is_finished(&self) -> bool {

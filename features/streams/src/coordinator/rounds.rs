@@ -97,10 +97,10 @@ impl Rounds {
 
     /// Queues the results of a round for their sinks.
     pub(super) fn approve(&mut self, Computed { tick, reports, .. }: &mut Computed) {
+        let mut outputs: Vec<_> = reports.iter_mut().flat_map(|it| it.outputs.drain(..)).collect();
         for (sink, outbox) in self.sinks.iter_mut().enumerate() {
-            let parcels =
-                reports.iter_mut().filter_map(|it| it.outputs.get_mut(sink)).map(std::mem::take);
-            let results: Vec<_> = parcels.filter(|it| !matches!(it, Parcel::Empty)).collect();
+            let results: Vec<_> =
+                outputs.extract_if(.., |it| it.0 == sink).map(|it| it.1).collect();
             if !results.is_empty() || tick.checkpoint.is_some() {
                 outbox.waiting.push((*tick, results));
             }

@@ -262,6 +262,8 @@ fn plan(name: &str, graph: &Graph, cores: &[usize], partitions: &[u32], store: &
         workers: if graph.stages.is_empty() { Vec::new() } else { places },
         watermark: history.checkpoint.tick.watermark,
         repairs: Repairs { skipped: history.skipped.clone(), checked: history.checked.clone() },
+        logs_calls: store.history.logs_calls || store.log.is_none(),
+        called_until: store.called_until,
         former_until: history.former_until.unwrap_or(0),
         rewound: history.rewound,
         unread_from: history.unread_from.clone(),

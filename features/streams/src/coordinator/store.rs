@@ -20,6 +20,8 @@ pub(super) struct Store {
     pub(super) history: History,
     /// These are not stored.
     pub(super) warnings: Warnings,
+    /// The last round that the functions of sinks are known to have got.
+    pub(super) called_until: u64,
 }
 
 impl Store {
@@ -28,6 +30,7 @@ impl Store {
             log,
             history: History { created_at: now(), ..History::default() },
             warnings: Warnings::default(),
+            called_until: 0,
         }
     }
 
@@ -35,6 +38,8 @@ impl Store {
     pub(super) async fn begin(&mut self, name: &str, graph: &Graph) -> Result<(), Halt> {
         graph.warnings.iter().for_each(|warning| self.warnings.add(name, warning.clone()));
         let Some(log) = &mut self.log else { return self.meet_sources(name, graph).await };
+        // The last attempt may have found that out without storing it.
+        let logs_calls = self.history.logs_calls;
         for record in log.records().await? {
             match record {
                 Record::History(history) => self.history = *history,
@@ -42,6 +47,7 @@ impl Store {
                 Record::Parts => {}
             }
         }
+        self.history.logs_calls |= logs_calls;
         // These belong to a checkpoint that was not completed.
         log.delete_parts(self.history.checkpoint.parts.end..i64::MAX);
         if self.history.last_round > 0 {

@@ -227,6 +227,11 @@ impl Term {
                 *self.shared.old_workers.lock() = None;
             }
             let pause = attempt.advance().await?;
+            if attempt.ends_for_log() {
+                let stream = &self.shared.name;
+                tracing::info!(target: "mobula::streams", stream, "a handler has failed for the first time, so the stream starts again from its checkpoint to undo that");
+                return Ok(());
+            }
             let view = self.directory.view();
             attempt.is_closing |=
                 self.shared.leaving.initialized() || view.staying != self.view.staying;

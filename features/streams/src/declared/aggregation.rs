@@ -23,6 +23,11 @@ pub(crate) trait Aggregation: Sized + Send + Sync + 'static {
         false
     }
 
+    /// Whether a key and its summaries are sure to come back from their encoding as they were, at any moment.
+    fn may_freeze(&self) -> bool {
+        false
+    }
+
     /// Adds the types that the program has chosen for the state.
     fn describe(_subject: &str, _program: &mut Description) {}
 

@@ -48,6 +48,8 @@ impl<K, S: Default> Group<K, S> {
         let index = self.panes.partition_point(|pane| pane.1 <= start);
         let count = self.panes.range(index..).take_while(|pane| pane.0 < end).count();
         if count == 0 {
+            // Most keys never get a second pane.
+            self.panes.reserve_exact(usize::from(self.panes.is_empty()));
             self.panes.insert(index, Pane(start, end, summary));
             return true;
         }

@@ -20,6 +20,7 @@ use crate::error::{Halt, Work, catch_panic};
 use crate::format::{Shards, Tick};
 use crate::graph::Graph;
 use crate::limits::{UNCOUNTED_PAIRS_MAX, WINDOW_LENGTH_MAX};
+use crate::spool::Piece;
 use crate::steps::keyed::{KeyOf, StageName};
 use crate::steps::plain::each;
 use crate::steps::scope::text_if_unrecorded;
@@ -296,7 +297,7 @@ impl<L: Wire, R: Wire, U: Wire> Stage for Joining<L, R, U> {
         whole: Shards,
         now: Millis,
         _: &'a mut Scope,
-    ) -> Work<'a, Vec<(u8, Bytes)>> {
+    ) -> Work<'a, Vec<(u8, Piece)>> {
         self.table.sweep(now);
         let saved = self.table.save(whole, |state, bytes| encode(state, bytes));
         Box::pin(ready(saved.map_err(|error| error.halt_of_declared(self.pairs.name.kind()))))

@@ -24,6 +24,8 @@ use crate::actor::Order;
 use crate::batch::{Batch, Event, Events, Place, Stamp, hash, typed};
 use crate::error::{Halt, Work, catch_panic};
 use crate::format::{Gap, Shards, Tick};
+use crate::limits::ROUND_RECORDS;
+use crate::spool::Piece;
 use crate::steps::keyed::StageName;
 use crate::steps::scope::{SKIPPED, text_if_unrecorded};
 use crate::steps::table::{Occasion, StateTable, encode};
@@ -65,6 +67,9 @@ pub(crate) fn stage<A: Aggregation>(
                 quiet_until: NEVER,
                 overdue: BTreeMap::new(),
                 moment: NEVER,
+                waiting: Events::new(),
+                has_paused: false,
+                buffer: Vec::new(),
             })
         }),
     })
@@ -74,7 +79,7 @@ type GroupOf<A> = Group<<A as Aggregation>::Key, <A as Aggregation>::Summary>;
 
 struct Windowing<A: Aggregation> {
     sender: Sender<A>,
-    table: StateTable<GroupOf<A>>,
+    table: StateTable<Box<GroupOf<A>>>,
     /// It is 0 if the stage sends each window once.
     lateness: Millis,
     gap: Gap,
@@ -82,6 +87,10 @@ struct Windowing<A: Aggregation> {
     /// The overdue timers by key and time, each with the event that has set it last. All are of one `moment`.
     overdue: BTreeMap<(String, Millis), Stamp>,
     moment: Millis,
+    /// The events of the current round that are still to be handled.
+    waiting: Events<A::In>,
+    has_paused: bool,
+    buffer: Vec<u8>,
 }
 
 /// Makes results and retractions of windows.
@@ -109,18 +118,18 @@ struct Change<'a, A: Aggregation> {
 }
 
 impl<A: Aggregation> Windowing<A> {
-    fn run_round(
-        &mut self,
-        events: Events<A::In>,
-        tick: Tick,
-        scope: &mut Scope,
-    ) -> Result<Batch, Halt> {
+    /// Handles the waiting events and the timers that are due, unless it pauses.
+    fn run_round(&mut self, tick: Tick, scope: &mut Scope) -> Result<(), Halt> {
         let watch = scope.watch.clone();
         let _watched = watch.begin(self.sender.name.kind(), Place::Handler);
-        for event in events {
+        while let Some(event) = self.waiting.pop_front() {
             if event.stamp.time > self.moment {
                 self.fire_overdue(scope)?;
                 self.fire_timers(event.stamp.time, tick, scope)?;
+                if self.has_paused {
+                    self.waiting.push_front(event);
+                    return Ok(());
+                }
                 self.moment = event.stamp.time;
             }
             if !scope.skips(&event, Place::Handler) {
@@ -134,7 +143,7 @@ impl<A: Aggregation> Windowing<A> {
         self.fire_timers(tick.until(), tick, scope)?;
         // After an early end, the next event may be earlier than this one.
         self.moment = NEVER;
-        Ok(Box::new(take(&mut self.sender.outputs)))
+        Ok(())
     }
 
     #[inline]
@@ -170,6 +179,7 @@ impl<A: Aggregation> Windowing<A> {
             summary.flatten().map(|summary| summary.map(|it| change.add(time, origin, it))).err();
         let Change { timers, is_left_out, .. } = change;
         timers.into_iter().for_each(|end| self.set_timer(&key, end, &stamp));
+        self.freeze(&key);
         if is_left_out {
             let doubt = if self.lateness > 0 { Doubt::BeyondLateness } else { Doubt::SentOnce };
             self.sender.name.doubt(doubt, 1, scope);
@@ -182,6 +192,12 @@ impl<A: Aggregation> Windowing<A> {
             );
         }
         Ok(())
+    }
+
+    fn freeze(&mut self, key: &str) {
+        if self.sender.aggregation.may_freeze() {
+            self.table.freeze(key, |group, bytes| encode(group, bytes), &mut self.buffer);
+        }
     }
 
     /// Returns the time by which windows end that are final at `now`.
@@ -204,11 +220,14 @@ impl<A: Aggregation> Windowing<A> {
             {
                 self.set_timer(&key, later, &root);
             }
+            self.freeze(&key);
         }
         Ok(())
     }
 
+    /// The last stage pauses when it has a full piece of results, since the windows of all keys may end at once.
     fn fire_timers(&mut self, until: Millis, tick: Tick, scope: &mut Scope) -> Result<(), Halt> {
+        let is_last = self.sender.name.number + 1 == scope.gaps.len();
         while let Some((end, key)) = self.table.take_timer(until) {
             if let Some(later) = self.wake(&key, &self.sender.name.timer(end, &key), scope)? {
                 self.table.apply(&key, Order::WakeAt(later));
@@ -220,6 +239,11 @@ impl<A: Aggregation> Windowing<A> {
             group.drop_until(self.sender.shape, horizon);
             if group.is_empty() {
                 self.table.apply(&key, Order::Forget);
+            }
+            self.freeze(&key);
+            if is_last && self.sender.outputs.len() >= ROUND_RECORDS as usize {
+                self.has_paused = true;
+                break;
             }
         }
         Ok(())
@@ -453,7 +477,15 @@ impl<A: Aggregation> Stage for Windowing<A> {
         tick: Tick,
         scope: &'a mut Scope,
     ) -> Work<'a, Batch> {
-        Box::pin(ready(self.run_round(events.map(typed).unwrap_or_default(), tick, scope)))
+        if !take(&mut self.has_paused) {
+            self.waiting = events.map(typed).unwrap_or_default();
+        }
+        let ran = self.run_round(tick, scope);
+        Box::pin(ready(ran.map(|()| Box::new(take(&mut self.sender.outputs)) as Batch)))
+    }
+
+    fn has_paused(&self) -> bool {
+        self.has_paused
     }
 
     fn save<'a>(
@@ -461,7 +493,7 @@ impl<A: Aggregation> Stage for Windowing<A> {
         whole: Shards,
         now: Millis,
         scope: &'a mut Scope,
-    ) -> Work<'a, Vec<(u8, Bytes)>> {
+    ) -> Work<'a, Vec<(u8, Piece)>> {
         Box::pin(async move {
             self.table.sweep(now);
             if self.sender.aggregation.needs_compaction() {

@@ -19,6 +19,7 @@ use crate::actor::Order;
 use crate::batch::{self, Batch, Event, Events, Place, Unsendable, typed};
 use crate::error::{Halt, Work};
 use crate::format::{Shards, StoredKey, Tick};
+use crate::spool::Piece;
 use crate::steps::keyed::StageName;
 use crate::steps::scope::{SKIPPED, text_if_unrecorded};
 use crate::steps::table::{Occasion, State, StateTable};
@@ -154,7 +155,7 @@ impl Stage for Actors {
         whole: Shards,
         now: Millis,
         scope: &'a mut Scope,
-    ) -> Work<'a, Vec<(u8, Bytes)>> {
+    ) -> Work<'a, Vec<(u8, Piece)>> {
         Box::pin(async move {
             if self.ahead.take().is_some() {
                 self.catch_up(scope).await?;

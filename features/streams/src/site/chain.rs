@@ -10,6 +10,7 @@ use crate::batch::{Batch, Events, Place};
 use crate::error::Halt;
 use crate::format::{Section, Tick};
 use crate::limits::BAD_RECORDS_KEPT;
+use crate::spool::Spool;
 use crate::status::SetAside;
 use crate::steps::passages::Passages;
 use crate::steps::tallies::Tallies;
@@ -26,6 +27,9 @@ pub(super) struct Chain {
     pub(super) released: u64,
     /// The time of the steps that have a name of their own.
     pub(super) busy: Vec<(String, Duration)>,
+    /// The results of this round so far, each with the number of its sink.
+    outputs: Vec<(usize, Parcel)>,
+    spool: Spool,
 }
 
 /// What only the reader or the stage knows of its round.
@@ -40,7 +44,8 @@ pub(super) struct Summary {
 impl Chain {
     pub(super) fn new(post: Arc<Post>, me: Child) -> Self {
         let scope = Self::scope(&post, me);
-        Self { post, me, scope, bad: Events::new(), late: 0, released: 0, busy: Vec::new() }
+        let (bad, late, released, busy, outputs, spool) = Default::default();
+        Self { post, me, scope, bad, late, released, busy, outputs, spool }
     }
 
     fn scope(post: &Arc<Post>, me: Child) -> Scope {
@@ -57,6 +62,8 @@ impl Chain {
             gaps: Vec::new(),
             watch: post.watch_for(me),
             tell: Box::new(move |remark| status.notify(Notice::Remark(me, remark))),
+            logs_calls: post.plan.logs_calls,
+            needs_log: false,
             repairs: post.plan.repairs.clone(),
             quiet_until: post.plan.rewound.map_or(NEVER, |it| it.quiet_until),
             doubts: Vec::new(),
@@ -104,6 +111,28 @@ impl Chain {
         Ok(())
     }
 
+    /// Takes the results that the steps have left for the sinks. If more follow in this round, those for files
+    /// are spooled. Other sinks take a round as a whole.
+    pub(super) fn pack_outputs(&mut self, has_more: bool) -> Result<(), Halt> {
+        for (sink, results) in self.scope.outputs.iter_mut().enumerate() {
+            let Some(mut results) = results.take().filter(|it| it.count() > 0) else { continue };
+            let is_spooled = has_more && self.post.graph.sinks[sink].waits_for_checkpoints();
+            let first = is_spooled.then(|| {
+                results.sort();
+                results.first_stamp()
+            });
+            let is_local = self.post.site == 0 && !is_spooled;
+            let parcel = Parcel::pack(Some(results), is_local, ("a sink", Place::Sink(sink)))?;
+            self.outputs.push(match (parcel, first.flatten()) {
+                (Parcel::Encoded(bytes), Some(first)) => {
+                    (sink, Parcel::Spooled(first, self.spool.add(&bytes)))
+                }
+                (parcel, _) => (sink, parcel),
+            });
+        }
+        Ok(())
+    }
+
     pub(super) async fn report(&mut self, round: u64, summary: Summary) -> Result<(), Halt> {
         let Summary { name, holdings, sections, busy } = summary;
         let refused = take(&mut self.scope.bad);
@@ -115,11 +144,8 @@ impl Chain {
         let (bad, latest_bad) = self.divert_bad().await?;
         let own = busy.saturating_sub(self.busy.iter().map(|(_, time)| *time).sum());
         self.busy.push((name.clone(), own));
-        let pack = |(sink, results): (usize, &mut Option<Batch>)| {
-            Parcel::pack(results.take(), self.post.site == 0, ("a sink", Place::Sink(sink)))
-        };
-        let outputs =
-            self.scope.outputs.iter_mut().enumerate().map(pack).collect::<Result<_, _>>()?;
+        self.pack_outputs(false)?;
+        self.spool = Spool::default();
         self.post.notify(Notice::Done(Box::new(Report {
             from: self.me,
             round,
@@ -133,7 +159,7 @@ impl Chain {
             refused,
             tallies,
             doubts: take(&mut self.scope.doubts),
-            outputs,
+            outputs: take(&mut self.outputs),
             sections,
         })));
         Ok(())

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::batch::{Batch, PartitionId, Place, Stamp, Unsendable};
 use crate::error::{Halt, Repair, StreamError};
 use crate::format::{Chunk, Gap, Repairs, Rewound, Round, Section, Tick};
+use crate::spool::Piece;
 use crate::status::SetAside;
 use crate::steps::tallies::Tally;
 use crate::steps::{Doubt, Form, Holdings, Refusal, Remark};
@@ -27,6 +28,10 @@ pub(crate) struct Plan {
     /// The watermark of the checkpoint.
     pub(crate) watermark: Millis,
     pub(crate) repairs: Repairs,
+    /// Whether stages in Rust log their calls, in order to undo one that fails.
+    pub(crate) logs_calls: bool,
+    /// The last round that the functions of sinks are known to have got.
+    pub(crate) called_until: u64,
     /// The last round whose effects have keys of the former kind.
     pub(crate) former_until: u64,
     pub(crate) rewound: Option<Rewound>,
@@ -99,7 +104,7 @@ pub(crate) enum ReaderMsg {
 pub(crate) enum WorkerMsg {
     Restore {
         stage: usize,
-        keys: Bytes,
+        keys: Piece,
     },
     /// It has the gap of each stage.
     Open(Vec<Gap>),
@@ -118,11 +123,12 @@ pub(crate) enum WorkerMsg {
     },
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(crate) enum Parcel {
-    #[default]
     Empty,
     Encoded(Bytes),
+    /// Sorted results for a sink of files, with the stamp of the first.
+    Spooled(Stamp, Piece),
     #[serde(skip)]
     Local(Batch),
 }
@@ -143,6 +149,14 @@ impl Parcel {
         }
     }
 
+    /// Returns the stamp of its first event, if it is spooled.
+    pub(super) fn first(&self) -> Option<&Stamp> {
+        match self {
+            Self::Spooled(first, _) => Some(first),
+            _ => None,
+        }
+    }
+
     pub(super) fn unpack(
         self,
         receiver: (&str, Place),
@@ -151,6 +165,9 @@ impl Parcel {
         match self {
             Self::Empty => Ok(None),
             Self::Local(batch) => Ok(Some(batch)),
+            Self::Spooled(_, piece) => {
+                Self::Encoded(piece.read().map_err(Halt::Transient)?).unpack(receiver, decode)
+            }
             Self::Encoded(bytes) => decode(&bytes).map(Some).map_err(|(event, why)| {
                 let problem = format!("from another node cannot be decoded: {why}: {REMEDY}");
                 unsendable(event, receiver, &problem)
@@ -198,6 +215,8 @@ pub(crate) enum Notice {
     Halt(Halt),
     /// A reader can read no further, but still takes part in the checkpoint that comes before this halt.
     Exhausted(Halt),
+    /// A handler has failed without a log of calls, so its worker does nothing more.
+    NeedsLog,
 }
 
 /// What a reader has found in a partition.
@@ -234,6 +253,7 @@ pub(crate) struct Report {
     pub(crate) refused: Vec<Refusal>,
     pub(crate) tallies: Vec<Tally>,
     pub(crate) doubts: Vec<(String, Doubt, u64)>,
-    pub(crate) outputs: Vec<Parcel>,
+    /// The results, each with the number of its sink.
+    pub(crate) outputs: Vec<(usize, Parcel)>,
     pub(crate) sections: Vec<Section>,
 }

@@ -44,14 +44,25 @@ impl Actor for StreamWorker {
     }
 
     async fn handle(&mut self, message: WorkerMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
-        conclude(self.take(message).await, &self.chain.post, ctx)
+        if self.chain.scope.needs_log {
+            return Ok(());
+        }
+        let taken = self.take(message).await;
+        if self.chain.scope.needs_log {
+            // A halt would also end the deliveries that are under way (UN-3).
+            self.chain.post.notify(Notice::NeedsLog);
+            return Ok(());
+        }
+        conclude(taken, &self.chain.post, ctx)
     }
 }
 
 impl StreamWorker {
     async fn take(&mut self, message: WorkerMsg) -> Result<(), Halt> {
         match message {
-            WorkerMsg::Restore { stage, keys } => self.shares[stage].stage.restore(&keys)?,
+            WorkerMsg::Restore { stage, keys } => {
+                self.shares[stage].stage.restore(&keys.read().map_err(Halt::Transient)?)?;
+            }
             WorkerMsg::Open(gaps) => {
                 self.chain.scope.gaps = gaps;
                 for share in &mut self.shares {
@@ -109,7 +120,14 @@ impl StreamWorker {
             (&mut self.shares[number], Instant::now());
         let events = batch::merged(batches);
         self.chain.scope.begin_step(events.as_ref());
-        let outputs = stage.run(events, tick, &mut self.chain.scope).await?;
+        let mut outputs = stage.run(events, tick, &mut self.chain.scope).await?;
+        while stage.has_paused() {
+            self.chain.pass_on(number + 1, tick, Some(outputs)).await?;
+            self.chain.pack_outputs(true)?;
+            self.chain.scope.tallies.begin_piece();
+            self.chain.scope.begin_step(None);
+            outputs = stage.run(None, tick, &mut self.chain.scope).await?;
+        }
         *watermark = tick.watermark;
         self.chain.pass_on(number + 1, tick, Some(outputs)).await?;
         let mut sections = Vec::new();

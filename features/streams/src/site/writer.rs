@@ -1,5 +1,6 @@
 //! The actor that delivers whole rounds to a sink.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -9,10 +10,11 @@ use mobula_connectors::{Item, Output, Standing, Writer};
 
 use super::letters::{Child, Notice, Parcel, WriterMsg};
 use super::post::{Post, conclude};
-use crate::batch::{Batch, Event, Place, Stamp, merged, typed};
+use crate::batch::{Batch, Event, Place, Stamp, merged, typed, typed_mut};
 use crate::destination::{Destination, Encoded, Naming, Pace, Receiver, Revisions};
 use crate::error::{Halt, Repair};
 use crate::format::Tick;
+use crate::graph::Graph;
 use crate::limits::ROUND_RECORDS;
 use crate::steps::Remark;
 use crate::time::{backoff, pause};
@@ -80,9 +82,34 @@ impl StreamWriter {
         rounds: Vec<(Tick, Vec<Parcel>)>,
     ) -> Result<Option<u64>, Halt> {
         self.post.busy_writers.fetch_add(1, Ordering::Relaxed);
-        let delivered = self.deliver(rounds).await;
+        let delivered = self.deliver_in_pieces(rounds).await;
         self.post.busy_writers.fetch_sub(1, Ordering::Relaxed);
         delivered
+    }
+
+    /// Unpacks each spooled piece only when all results before its first have been written.
+    async fn deliver_in_pieces(
+        &mut self,
+        rounds: Vec<(Tick, Vec<Parcel>)>,
+    ) -> Result<Option<u64>, Halt> {
+        let (graph, mut ready) = (self.post.graph.clone(), Vec::new());
+        for (tick, mut parcels) in rounds {
+            let mut spooled: Vec<_> = parcels.extract_if(.., |it| it.first().is_some()).collect();
+            spooled.sort_by(|a, b| a.first().cmp(&b.first()));
+            for piece in spooled {
+                if let Some(mut rest) = unpacked(take(&mut parcels), &graph, self.sink)? {
+                    let count = typed_mut::<Encoded>(&mut rest)
+                        .partition_point(|it| Some(&it.stamp) < piece.first());
+                    let before = vec![Parcel::Local(rest.take_first(count))];
+                    ready.push((Tick { checkpoint: None, ..tick }, before));
+                    self.deliver(take(&mut ready)).await?;
+                    parcels.push(Parcel::Local(rest));
+                }
+                parcels.push(piece);
+            }
+            ready.push((tick, parcels));
+        }
+        self.deliver(ready).await
     }
 
     /// Tries until the sink has the rounds. Returns the round that it had when it was last opened.
@@ -167,16 +194,15 @@ impl Load {
         let (sink, plan) = (&post.graph.sinks[number], &post.plan);
         // The results of a stream that was created again must not be mistaken for repeats.
         let stream: Arc<str> = format!("{}/{:x}", plan.stream, plan.created_at).into();
-        let (mut load, name) = (Self::default(), sink.name());
+        let mut load = Self::default();
         for (tick, parcels) in rounds {
+            if sink.connector().is_none() && tick.number <= plan.called_until {
+                continue;
+            }
             load.rounds.push((tick, load.items.len()));
-            let unpack = |parcel: Parcel| {
-                parcel.unpack((&name, Place::Sink(number)), |bytes| sink.decode(bytes)).transpose()
-            };
-            let batches = parcels.into_iter().filter_map(unpack).collect::<Result<_, _>>()?;
             let naming =
                 if tick.number > plan.former_until { Naming::Present } else { Naming::Former };
-            merged(batches)
+            unpacked(parcels, &post.graph, number)?
                 .into_iter()
                 .for_each(|results| load.add(results, sink, naming(stream.clone())));
         }
@@ -222,4 +248,13 @@ impl Load {
         }
         Ok(revisions)
     }
+}
+
+/// Returns the results in some parcels for the sink with this number, in their order.
+fn unpacked(parcels: Vec<Parcel>, graph: &Graph, number: usize) -> Result<Option<Batch>, Halt> {
+    let (sink, name) = (&graph.sinks[number], graph.sinks[number].name());
+    let unpack = |parcel: Parcel| {
+        parcel.unpack((&name, Place::Sink(number)), |bytes| sink.decode(bytes)).transpose()
+    };
+    Ok(merged(parcels.into_iter().filter_map(unpack).collect::<Result<_, _>>()?))
 }

@@ -26,6 +26,7 @@ use crate::batch::{Batch, Unsendable};
 use crate::declared::Declaration;
 use crate::error::{Halt, Work};
 use crate::format::{Shards, Tick};
+use crate::spool::Piece;
 use crate::time::Millis;
 
 /// Work without a state. It keeps the order of the events.
@@ -80,13 +81,18 @@ pub(crate) trait Stage: Send {
         tick: Tick,
         scope: &'a mut Scope,
     ) -> Work<'a, Batch>;
+    /// Whether [`run`](Self::run) has returned only a piece of its round, and goes on when it is called again.
+    /// Only the last stage of a stream may pause.
+    fn has_paused(&self) -> bool {
+        false
+    }
     /// Returns the sections of a checkpoint, each with its shard.
     fn save<'a>(
         &'a mut self,
         whole: Shards,
         now: Millis,
         scope: &'a mut Scope,
-    ) -> Work<'a, Vec<(u8, Bytes)>>;
+    ) -> Work<'a, Vec<(u8, Piece)>>;
     /// Returns `None` if the key has no state. [`Halt::Transient`] restarts the stream. Any other error is
     /// passed to the caller, and the stream continues.
     fn read<'a>(

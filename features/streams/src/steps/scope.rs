@@ -32,6 +32,9 @@ pub(crate) struct Scope {
     pub(crate) watch: Arc<Watch>,
     pub(crate) tell: Box<dyn Fn(Remark) + Send + Sync>,
     pub(crate) repairs: Repairs,
+    /// Whether stages in Rust log their calls, and whether a handler has failed although they do not.
+    pub(crate) logs_calls: bool,
+    pub(crate) needs_log: bool,
     /// The watermark up to which a rewound stream has no output.
     pub(crate) quiet_until: Millis,
     /// The results of the current round, for each sink.

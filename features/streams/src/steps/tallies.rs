@@ -24,25 +24,38 @@ pub(crate) struct Tally {
 pub(crate) struct Tallies {
     /// The number of timers that have fired.
     pub(crate) timers: u64,
-    /// For each handler or step, the number of results that it has got, and the number of refusals before it.
-    steps: Vec<(u64, usize)>,
+    /// For each handler or step, the number of results that it has got.
+    steps: Vec<u64>,
+    /// For each time that one has begun, the number of refusals before it and the index of its tally.
+    beginnings: Vec<(usize, usize)>,
+    /// The number of those that the current piece of the round has passed.
+    passed: usize,
 }
 
 impl Tallies {
     pub(super) fn begin_step(&mut self, events: Option<&Batch>, refusals: usize) {
-        self.steps.push((events.map_or(0, |events| events.count_from_timers() as u64), refusals));
+        self.steps.resize(self.steps.len().max(self.passed + 1), 0);
+        self.steps[self.passed] += events.map_or(0, |events| events.count_from_timers() as u64);
+        self.passed += 1;
+        self.beginnings.push((refusals, self.passed));
+    }
+
+    /// Notes that the same steps begin again.
+    pub(crate) fn begin_piece(&mut self) {
+        self.passed = 0;
     }
 
     /// Returns the tally of the timers, and then that of each step. A stage has the same steps in every round.
     pub(crate) fn conclude(self, refusals: &[Refusal]) -> Vec<Tally> {
-        let tried = [self.timers].into_iter().chain(self.steps.iter().map(|(tried, _)| *tried));
+        let tried = [self.timers].into_iter().chain(self.steps);
         let mut tallies: Vec<_> = tried.map(|tried| Tally { tried, ..Tally::default() }).collect();
         for (index, refusal) in refusals.iter().enumerate() {
             let Refusal { stamp, reason, .. } = refusal;
             let tally = if stamp.is_timer() {
                 &mut tallies[0]
             } else if stamp.follows_from_timer() {
-                &mut tallies[self.steps.partition_point(|(_, before)| *before <= index)]
+                let begun = self.beginnings.iter().rfind(|(before, _)| *before <= index);
+                &mut tallies[begun.map_or(0, |(_, step)| *step)]
             } else {
                 continue;
             };

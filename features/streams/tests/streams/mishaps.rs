@@ -1,9 +1,15 @@
 //! A handler that fails leaves nothing half done, and no part of a window is sent as the whole.
 
+use std::time::Duration;
+
 use mobula_actors::Fault;
-use mobula_streams::{Millis, Rewind, Stream, StreamActor, StreamContext, StreamsNode, Tumbling};
+use mobula_node::testing::in_time;
+use mobula_streams::{
+    Effect, Millis, Rewind, Sink, Stream, StreamActor, StreamContext, StreamsNode, Tumbling,
+};
 use serde::{Deserialize, Serialize};
 use tempfile::tempdir;
+use tokio::sync::mpsc::unbounded_channel;
 
 use crate::memory::{MemoryTable, Topic};
 use crate::support::*;
@@ -175,4 +181,50 @@ async fn a_rewind_sends_whole_windows_although_the_events_are_ahead_of_the_broke
     node.stream(NAME).rewind(20, Rewind::Repeat).await.unwrap();
     let counts: Vec<_> = out.at_least::<Sent>(4).await.iter().map(|it| (it.1, it.2)).collect();
     assert_eq!(counts, [(0, 6), (10, 10), (20, 10), (20, 10)]);
+}
+
+/// Adds amounts up, and fails after adding a negative one.
+#[derive(Default, Serialize, Deserialize)]
+struct Till(i64);
+
+impl StreamActor for Till {
+    const KIND: &'static str = "till";
+    type In = Sale;
+    type Out = i64;
+
+    fn handle(&mut self, (.., amount): Sale, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        self.0 += amount;
+        ctx.emit(self.0);
+        if amount < 0 { Err(Fault::new("no refunds")) } else { Ok(()) }
+    }
+}
+
+/// UN-3.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_first_failure_restarts_a_stream_and_no_function_gets_a_result_twice() {
+    let (topic, folder) = (Topic::new(1), tempdir().unwrap());
+    let (sender, mut results) = unbounded_channel();
+    let stream = || {
+        let sender = sender.clone();
+        let sink = Sink::call(move |effects: Vec<Effect<i64>>| {
+            effects.iter().for_each(|effect| sender.send(effect.value).unwrap());
+            async { Ok(()) }
+        });
+        let tills = sales(&topic).by::<Till>(|sale| sale.1.clone()).write(sink);
+        tills.bad_rows_max(1.0).checkpoint_interval(Duration::MAX)
+    };
+    let node = start(folder.path(), stream()).await;
+    // The last event of each push waits for the watermark.
+    topic.push(0, of_a([(1, 1), (2, 10)]));
+    assert_eq!(in_time(results.recv()).await, Some(1));
+    topic.push(0, of_a([(3, -5), (4, 100), (5, -5), (6, 1_000), (7, -5)]));
+    for sum in [11, 111, 1_111] {
+        assert_eq!(in_time(results.recv()).await, Some(sum));
+    }
+    node.stop().await;
+    topic.push(0, of_a([(8, 10_000)]));
+    topic.close();
+    assert_eq!(finish(folder.path(), stream()).await.bad, 3);
+    assert_eq!((results.try_recv().ok(), results.try_recv().ok()), (Some(11_111), None));
+    assert_eq!(topic.0.lock().openings, 3);
 }

@@ -81,6 +81,7 @@ impl Attempt<'_> {
                 self.store.warnings.add(&self.sites.post.plan.stream, text)
             }
             Notice::Exhausted(halt) => (self.is_closing, self.last_halt) = (true, Some(halt)),
+            Notice::NeedsLog => (self.needs_log, self.store.history.logs_calls) = (true, true),
             Notice::Halt(halt) => {
                 return Err(halt.located(|event, reason| self.sites.post.locate(event, reason)));
             }

@@ -111,6 +111,10 @@ impl Aggregation for Aggregates {
         Some(arranged)
     }
 
+    fn may_freeze(&self) -> bool {
+        !self.needs_compaction()
+    }
+
     fn key_text(&self, event: &Json) -> String {
         event.key.clone()
     }

@@ -88,6 +88,10 @@ impl<A: StreamActor> KeyedActors<A> {
             Ok(()) => None,
         };
         if let Some(refusal) = refusal {
+            if !scope.logs_calls {
+                scope.needs_log = true;
+                return Err(Halt::Transient(refusal));
+            }
             log.undo(live, &ctx.key).map_err(|why| {
                 crashed(A::KIND, &ctx.key, stamp, &format!("{refusal}; {NOT_REPEATABLE}: {why}"))
             })?;
@@ -95,9 +99,11 @@ impl<A: StreamActor> KeyedActors<A> {
             self.give_up(call, reason, (is_new, hiding), scope);
             return Ok(());
         }
-        let (previous, event) = (live.last_call, call.logged.clone());
-        live.last_call =
-            Some(log.add_call(LoggedCall { previous, time: ctx.time, event, setting }));
+        if scope.logs_calls {
+            let (previous, event) = (live.last_call, call.logged.clone());
+            live.last_call =
+                Some(log.add_call(LoggedCall { previous, time: ctx.time, event, setting }));
+        }
         if is_usual && findings.is_none() && ctx.orders.is_empty() {
             self.pass_on(stamp);
         } else {

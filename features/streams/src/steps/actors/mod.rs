@@ -34,6 +34,7 @@ use crate::batch::{Batch, Event, Events, Place, Stamp, typed};
 use crate::error::{Halt, Repair, Work, catch_panic};
 use crate::format::{Shards, Tick};
 use crate::limits::{CALL_LOG_BYTES, TIMER_OUTPUTS_MAX};
+use crate::spool::Piece;
 use crate::time::Millis;
 use crate::windows::Setting;
 
@@ -131,7 +132,7 @@ impl<A: StreamActor> KeyedActors<A> {
         }
         self.ctx.key = key;
         let occasion = Occasion::Event { now, time };
-        let logged = Some(self.log.add_event(&value));
+        let logged = scope.logs_calls.then(|| self.log.add_event(&value));
         let call = Call { stamp: &stamp, root: &stamp, occasion, text: &text, logged };
         self.call(&call, scope, |actor, ctx| actor.handle(value, ctx))
     }
@@ -230,11 +231,12 @@ impl<A: StreamActor> Stage for KeyedActors<A> {
         &'a mut self,
         whole: Shards,
         now: Millis,
-        _: &'a mut Scope,
-    ) -> Work<'a, Vec<(u8, Bytes)>> {
+        scope: &'a mut Scope,
+    ) -> Work<'a, Vec<(u8, Piece)>> {
         self.table.sweep(now);
         self.log.clear();
-        Box::pin(ready(self.table.save(whole, Live::save).map_err(|error| error.halt(A::KIND))))
+        let save = if scope.logs_calls { Live::save } else { Live::save_without_snapshot };
+        Box::pin(ready(self.table.save(whole, save).map_err(|error| error.halt(A::KIND))))
     }
 
     fn read<'a>(

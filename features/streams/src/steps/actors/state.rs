@@ -59,7 +59,14 @@ impl<A: StreamActor> Live<A> {
         self.save(&mut Vec::new())
     }
 
-    /// Fills an empty buffer with the state for a checkpoint, which is also a snapshot.
+    /// Fills an empty buffer with the state for a checkpoint, in a stage that logs no calls.
+    pub(super) fn save_without_snapshot(&mut self, bytes: &mut Vec<u8>) -> Result<(), String> {
+        encode(&self.actor, bytes)?;
+        self.snapshot.0 = Vec::new();
+        self.unknown.as_ref().map_or(Ok(()), |unknown| unknown.add_to(bytes))
+    }
+
+    /// Does the same in a stage that logs its calls, where each checkpoint is also a snapshot.
     pub(super) fn save(&mut self, bytes: &mut Vec<u8>) -> Result<(), String> {
         encode(&self.actor, bytes)?;
         self.snapshot.0.clone_from(bytes);

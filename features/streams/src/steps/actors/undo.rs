@@ -3,8 +3,12 @@
 //! Copying a state before each call would cost more than most handlers. So the stage logs the calls that succeed,
 //! and after a failure repeats those of that key on its last snapshot. Each checkpoint is a snapshot.
 //!
+//! Even that log costs a sixth of the speed. A stream with a journal therefore begins without it. At its first
+//! failure it starts again from its checkpoint, and keeps the log from then on.
+//!
 //! - **UN-1** A state is its snapshot with all its logged calls applied.
 //! - **UN-2** No call is repeated twice, because an undo ends with a snapshot.
+//! - **UN-3** Nothing sees a state that could not be undone, and that restart passes no result to a function twice.
 
 use std::iter::successors;
 use std::ops::Range;

@@ -1,7 +1,6 @@
 //! What a worker has of one key, and when that expires.
 
-use std::collections::BTreeSet;
-
+use super::timers::Timers;
 use crate::time::{Millis, NEVER};
 
 /// As the only timer of a key, this marks it as hidden since its last event (MZ-3).
@@ -9,18 +8,20 @@ pub(super) const HIDDEN: Millis = Millis::MIN;
 
 pub(crate) enum State<S> {
     New,
-    /// A key is decoded by its first event after a restart.
+    /// A key is decoded by its first event after a restart, or after it was frozen.
     Stored(Box<[u8]>),
     Live(S),
 }
 
 pub(super) struct Entry<S> {
     pub(super) state: State<S>,
-    pub(super) timers: BTreeSet<Millis>,
+    pub(super) timers: Timers,
     pub(super) last_event: Millis,
     /// Its size at the last checkpoint.
-    pub(super) bytes: usize,
+    pub(super) bytes: u32,
     pub(super) is_changed: bool,
+    /// Whether its state was too large to be frozen when it was last encoded.
+    pub(super) is_large: bool,
     pub(super) past: Option<Box<Past>>,
 }
 
@@ -54,10 +55,11 @@ impl<S> Entry<S> {
     pub(super) fn new() -> Self {
         Self {
             state: State::New,
-            timers: BTreeSet::new(),
+            timers: Timers::None,
             last_event: 0,
             bytes: 0,
             is_changed: false,
+            is_large: false,
             past: None,
         }
     }
@@ -68,7 +70,7 @@ impl<S> Entry<S> {
         // The result must not depend on whether a sweep has removed the key already.
         if self.has_expired(lifetimes, now) {
             (self.state, self.past) = (State::New, None);
-            self.timers.clear();
+            self.timers = Timers::None;
         } else if self.is_hidden() {
             self.reveal(time);
         }
@@ -83,7 +85,7 @@ impl<S> Entry<S> {
 
     #[inline]
     pub(super) fn is_hidden(&self) -> bool {
-        self.timers.len() == 1 && self.timers.contains(&HIDDEN)
+        matches!(self.timers, Timers::One(HIDDEN))
     }
 
     /// Returns when it expires unless it has a timer then.
@@ -107,7 +109,7 @@ impl<S> Entry<S> {
 
     /// Only an event from before a key was hidden finds its state (MZ-3).
     fn reveal(&mut self, time: Millis) {
-        self.timers.clear();
+        self.timers = Timers::None;
         self.past().hidden_at = self.last_event;
         if time >= self.last_event {
             self.past().lost_until = self.last_event;

@@ -10,13 +10,14 @@
 
 mod entry;
 mod stored;
+mod timers;
 
 use std::collections::BTreeSet;
 use std::hint::black_box;
 
+use compact_str::CompactString;
 use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
-use smallvec::SmallVec;
 
 use self::entry::{Entry, HIDDEN, Lifetimes};
 pub(crate) use self::entry::{Hiding, State};
@@ -28,11 +29,11 @@ use crate::limits::SWEEP_INTERVAL;
 use crate::time::{Millis, NEVER, millis};
 
 /// Short keys lie within the table, which saves a cache miss for each event.
-type Key = SmallVec<[u8; 22]>;
+type Key = CompactString;
 
 pub(crate) struct StateTable<S> {
     shards: Vec<Shard<S>>,
-    timers: BTreeSet<(Millis, String)>,
+    timers: BTreeSet<(Millis, Key)>,
     lifetimes: Lifetimes,
     /// No key expires before this time.
     first_expiry: Option<Millis>,
@@ -84,10 +85,10 @@ impl<S> StateTable<S> {
     /// Brings the entries of some keys into the cache. In a tight loop, their misses overlap.
     pub(crate) fn prefetch(&self, keys: &[String]) {
         for key in keys {
-            let entry = self.shards[usize::from(shard_of(key))].entries.get(key.as_bytes());
+            let entry = self.shards[usize::from(shard_of(key))].entries.get(&**key);
             // Nothing uses these fields, so the compiler would otherwise not load them.
             black_box(entry.map(|entry| {
-                let rare = (entry.timers.len(), entry.past.is_some());
+                let rare = (entry.timers.is_empty(), entry.past.is_some());
                 (entry.is_changed, entry.last_event, rare, std::mem::discriminant(&entry.state))
             }));
         }
@@ -97,9 +98,9 @@ impl<S> StateTable<S> {
     #[inline]
     pub(crate) fn touch(&mut self, key: &str, occasion: Occasion) -> Touched<'_, S> {
         let Shard { entries, changed } = &mut self.shards[usize::from(shard_of(key))];
-        let entry = match entries.entry_ref(key.as_bytes()) {
+        let entry = match entries.entry_ref(key) {
             EntryRef::Occupied(entry) => entry.into_mut(),
-            EntryRef::Vacant(place) => place.insert_with_key(key.as_bytes().into(), Entry::new()),
+            EntryRef::Vacant(place) => place.insert_with_key(key.into(), Entry::new()),
         };
         let previous_event = entry.last_event;
         if let Occasion::Event { now, time } = occasion {
@@ -107,7 +108,7 @@ impl<S> StateTable<S> {
             self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
         }
         if !std::mem::replace(&mut entry.is_changed, true) {
-            changed.push(Key::from_slice(key.as_bytes()));
+            changed.push(key.into());
         }
         let past = entry.past.as_deref();
         Touched {
@@ -121,7 +122,7 @@ impl<S> StateTable<S> {
     /// Carries out an order of the handler of a [touched](Self::touch) key.
     pub(crate) fn apply(&mut self, key: &str, order: Order) {
         let entries = &mut self.shards[usize::from(shard_of(key))].entries;
-        let Some(entry) = entries.get_mut(key.as_bytes()) else { return };
+        let Some(entry) = entries.get_mut(key) else { return };
         match order {
             Order::WakeAt(HIDDEN) => {
                 entry.timers.insert(HIDDEN);
@@ -129,19 +130,19 @@ impl<S> StateTable<S> {
             }
             Order::WakeAt(time) => {
                 if entry.timers.insert(time) {
-                    self.timers.insert((time, key.to_owned()));
+                    self.timers.insert((time, key.into()));
                 }
             }
             Order::CancelWake(time) => {
-                entry.timers.remove(&time);
-                self.timers.remove(&(time, key.to_owned()));
+                entry.timers.remove(time);
+                self.timers.remove(&(time, key.into()));
             }
             Order::Forget => {
-                for time in &entry.timers {
-                    self.timers.remove(&(*time, key.to_owned()));
+                for time in entry.timers.iter() {
+                    self.timers.remove(&(time, key.into()));
                 }
-                self.bytes -= entry.bytes;
-                entries.remove(key.as_bytes());
+                self.bytes -= entry.bytes as usize;
+                entries.remove(key);
             }
         }
     }
@@ -154,15 +155,15 @@ impl<S> StateTable<S> {
         if gap > 0 {
             entry.past().hidden_at = entry.last_event.saturating_add(gap);
         }
-        for time in std::mem::take(&mut entry.timers) {
-            self.timers.remove(&(time, key.to_owned()));
+        for time in std::mem::take(&mut entry.timers).iter() {
+            self.timers.remove(&(time, key.into()));
         }
         self.apply(key, Order::WakeAt(HIDDEN));
     }
 
     /// Returns how a key is hidden, if an event of this `time` finds its state at `now`.
     pub(crate) fn hiding(&self, key: &str, now: Millis, time: Millis) -> Option<Hiding> {
-        let entry = self.shards[usize::from(shard_of(key))].entries.get(key.as_bytes())?;
+        let entry = self.shards[usize::from(shard_of(key))].entries.get(key)?;
         (entry.is_hidden() && time < entry.last_event && !entry.has_expired(self.lifetimes, now))
             .then(|| Hiding { last_event: entry.last_event, past: entry.past.as_deref().copied() })
     }
@@ -190,8 +191,8 @@ impl<S> StateTable<S> {
     }
 
     pub(crate) fn timers_of(&self, key: &str) -> BTreeSet<Millis> {
-        let entry = self.shards[usize::from(shard_of(key))].entries.get(key.as_bytes());
-        entry.map(|entry| entry.timers.clone()).unwrap_or_default()
+        let entry = self.shards[usize::from(shard_of(key))].entries.get(key);
+        entry.map(|entry| entry.timers.iter().collect()).unwrap_or_default()
     }
 
     /// Whether a timer is due at a time.
@@ -202,14 +203,14 @@ impl<S> StateTable<S> {
 
     /// Removes the earliest timer, if it is due (MZ-2).
     pub(crate) fn take_timer(&mut self, until: Millis) -> Option<(Millis, String)> {
-        let (time, key) = self.timers.first().filter(|(time, _)| *time <= until)?.clone();
-        self.apply(&key, Order::CancelWake(time));
-        Some((time, key))
+        let (time, key) = self.is_due(until).then(|| self.timers.pop_first())??;
+        self.entry(&key).into_iter().for_each(|entry| entry.timers.remove(time));
+        Some((time, key.into()))
     }
 
     /// Returns the state of a key for reading or decoding only, and the time of its last event.
     pub(crate) fn get(&mut self, key: &str, now: Millis) -> Option<(&mut State<S>, Millis)> {
-        let entry = self.shards[usize::from(shard_of(key))].entries.get_mut(key.as_bytes())?;
+        let entry = self.shards[usize::from(shard_of(key))].entries.get_mut(key)?;
         (!entry.is_hidden() && !entry.has_expired(self.lifetimes, now))
             .then_some((&mut entry.state, entry.last_event))
     }
@@ -235,7 +236,7 @@ impl<S> StateTable<S> {
             entries.retain(|_, entry| {
                 let has_expired = entry.has_expired(self.lifetimes, now);
                 if has_expired {
-                    self.bytes -= entry.bytes;
+                    self.bytes -= entry.bytes as usize;
                 } else {
                     self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
                 }
@@ -261,7 +262,7 @@ impl<S> StateTable<S> {
     }
 
     fn entry(&mut self, key: &str) -> Option<&mut Entry<S>> {
-        self.shards[usize::from(shard_of(key))].entries.get_mut(key.as_bytes())
+        self.shards[usize::from(shard_of(key))].entries.get_mut(key)
     }
 
     fn sweep_at(&self) -> Option<Millis> {

@@ -1,18 +1,22 @@
 //! Writes the keys of a table to a checkpoint, and reads them from one.
 
-use bytes::Bytes;
 use serde::Serialize;
 
 use super::entry::{Entry, HIDDEN, Past, State};
-use super::{Key, Shard, StateTable, earlier};
+use super::{Shard, StateTable, earlier};
 use crate::actor::Order;
 use crate::error::{Halt, catch_panic};
 use crate::format::{Section, Shards, StoredKey, shard_of};
 use crate::limits::STATE_BYTES_MAX;
+use crate::spool::{Piece, Spool};
 use crate::time::Millis;
 
 /// About what the table needs for a key or a timer, beside the text of the key and the state.
 const OVERHEAD_BYTES: usize = 100;
+
+/// The number of keys in a shard from which states are frozen, and the largest encoding that is worth it.
+const FREEZING_FROM_KEYS: usize = 256;
+const FROZEN_BYTES_MAX: usize = 512;
 
 /// Among the stored timers, this comes before the two times of a [`Past`].
 const PAST: Millis = HIDDEN + 1;
@@ -32,8 +36,6 @@ pub(crate) enum SaveError {
     )]
     TooLarge { key: String, bytes: usize },
     #[error(transparent)]
-    Key(#[from] std::str::Utf8Error),
-    #[error(transparent)]
     Format(#[from] postcard::Error),
 }
 
@@ -44,7 +46,7 @@ impl SaveError {
             Self::Unencodable { key, .. } | Self::TooLarge { key, .. } => {
                 Halt::of_key(kind, &key, reason)
             }
-            Self::Key(_) | Self::Format(_) => Halt::stuck(reason),
+            Self::Format(_) => Halt::stuck(reason),
         }
     }
 
@@ -65,13 +67,12 @@ impl<S> StateTable<S> {
                 // The key was deleted (MZ-1).
                 continue;
             }
-            let key = Key::from_slice(stored.key.as_bytes());
             let state = State::Stored(stored.state.into());
             let bytes = footprint(&stored);
             let entry = Entry { state, bytes, last_event: stored.last_event, ..Entry::new() };
             self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
-            self.shards[usize::from(shard_of(stored.key))].entries.insert(key, entry);
-            self.bytes += bytes;
+            self.shards[usize::from(shard_of(stored.key))].entries.insert(stored.key.into(), entry);
+            self.bytes += bytes as usize;
             self.restore_timers(stored.key, &stored.timers);
         }
         Ok(())
@@ -92,12 +93,32 @@ impl<S> StateTable<S> {
         timers.iter().for_each(|time| self.apply(key, Order::WakeAt(*time)));
     }
 
+    /// Replaces a small state by its encoding, if the table has many keys. That takes a fraction of the memory, and
+    /// such a key would miss the cache at its next event anyway. `buffer` only saves an allocation.
+    pub(crate) fn freeze(&mut self, key: &str, encode: Encode<S>, buffer: &mut Vec<u8>) {
+        let entries = &mut self.shards[usize::from(shard_of(key))].entries;
+        if entries.len() < FREEZING_FROM_KEYS {
+            return;
+        }
+        let Some(entry) = entries.get_mut(key) else { return };
+        let State::Live(state) = &mut entry.state else { return };
+        if entry.is_large {
+            return;
+        }
+        buffer.clear();
+        // The next checkpoint reports a state that cannot be stored.
+        entry.is_large = encode(state, buffer).is_err() || buffer.len() > FROZEN_BYTES_MAX;
+        if !entry.is_large {
+            entry.state = State::Stored(buffer[..].into());
+        }
+    }
+
     /// Encodes the changed keys, and all keys of some shards.
     pub(crate) fn save(
         &mut self,
         whole: Shards,
         encode: Encode<S>,
-    ) -> Result<Vec<(u8, Bytes)>, SaveError> {
+    ) -> Result<Vec<(u8, Piece)>, SaveError> {
         let mut writer = SectionWriter { total: self.bytes, ..SectionWriter::default() };
         for (number, Shard { entries, changed }) in (0..=u8::MAX).zip(&mut self.shards) {
             writer.shard = number;
@@ -124,7 +145,8 @@ impl<S> StateTable<S> {
 /// The sections of a checkpoint while they are written.
 #[derive(Default)]
 struct SectionWriter {
-    sections: Vec<(u8, Bytes)>,
+    sections: Vec<(u8, Piece)>,
+    spool: Spool,
     shard: u8,
     /// The section that is being filled.
     open: Vec<u8>,
@@ -137,11 +159,10 @@ struct SectionWriter {
 impl SectionWriter {
     fn add<S>(
         &mut self,
-        key: &[u8],
+        key: &str,
         entry: &mut Entry<S>,
         encode: Encode<S>,
     ) -> Result<(), SaveError> {
-        let key = str::from_utf8(key)?;
         let state: &[u8] = match &mut entry.state {
             State::New => &[],
             State::Stored(bytes) => bytes,
@@ -158,12 +179,12 @@ impl SectionWriter {
         let past = entry.past.iter().flat_map(|past| [PAST, past.lost_until, past.hidden_at]);
         let cut = entry.past.iter().flat_map(|past| past.cut);
         let cut = cut.flat_map(|(start, end)| [CUT, start, end]);
-        let timers = past.chain(cut).chain(entry.timers.iter().copied()).collect();
+        let timers = past.chain(cut).chain(entry.timers.iter()).collect();
         let stored = StoredKey { key, last_event: entry.last_event, timers, state };
         self.open = postcard::to_extend(&stored, std::mem::take(&mut self.open))?;
-        self.total = self.total - entry.bytes + footprint(&stored);
+        self.total = self.total - entry.bytes as usize + footprint(&stored) as usize;
         entry.bytes = footprint(&stored);
-        entry.is_changed = false;
+        (entry.is_changed, entry.is_large) = (false, state.len() > FROZEN_BYTES_MAX);
         if self.open.len() >= Section::BYTES {
             self.close_section();
         }
@@ -172,7 +193,7 @@ impl SectionWriter {
 
     fn close_section(&mut self) {
         if !self.open.is_empty() {
-            self.sections.push((self.shard, Bytes::copy_from_slice(&self.open)));
+            self.sections.push((self.shard, self.spool.add(&self.open)));
             self.open.clear();
         }
     }
@@ -184,6 +205,7 @@ pub(crate) fn encode<S: Serialize>(state: &S, bytes: &mut Vec<u8>) -> Result<(),
 }
 
 /// Estimates the memory that a key takes. A deleted key takes none.
-fn footprint(StoredKey { key, timers, state, .. }: &StoredKey<'_>) -> usize {
-    if state.is_empty() { 0 } else { key.len() + state.len() + OVERHEAD_BYTES * (1 + timers.len()) }
+fn footprint(StoredKey { key, timers, state, .. }: &StoredKey<'_>) -> u32 {
+    let bytes = key.len() + state.len() + OVERHEAD_BYTES * (1 + timers.len());
+    if state.is_empty() { 0 } else { bytes.try_into().unwrap_or(u32::MAX) }
 }
