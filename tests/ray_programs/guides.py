@@ -2,7 +2,7 @@
 
     python tests/ray_programs/guides.py RAY_SOURCE [--nodes 3] [--only TEXT]
 
-docs/reference/ray-libraries.md says what to install. Each program runs in a network namespace that has only
+`.ci/steps.sh` says what to install. Each program runs in a network namespace that has only
 loopback, so its models must be in the cache of Hugging Face already. Random images stand in for MNIST.
 """
 

@@ -1,4 +1,4 @@
-"""Runs another project's own tests, unchanged, on `mobula.ray`. docs/reference/ray.md says what to install.
+"""Runs another project's own tests, unchanged, on `mobula.ray`. `.ci/steps.sh` says what to install.
 
     python tests/ray_programs/run.py SUITE FOLDER [pytest's arguments]
 
