@@ -76,6 +76,7 @@ mod features {
         test_research test_restart_limits test_served_classes test_served_types test_services_on_cluster test_serving
         test_s3_credentials test_shortcuts test_sql test_streams test_streams_declared test_streams_generated
         test_streams_failures test_streams_joins test_streams_kafka test_streams_keys test_streams_nodes test_streams_undo
+        test_streams_generated_deploys test_streams_spaces
         test_streams_deploys test_streams_records test_streams_states test_streams_values test_surviving
         test_tensors test_training test_training_moves test_training_torch
         test_agents_stored test_stored test_tutorials test_types test_values test_windows
