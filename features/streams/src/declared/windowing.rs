@@ -28,7 +28,7 @@ use crate::limits::ROUND_RECORDS;
 use crate::spool::Piece;
 use crate::steps::keyed::StageName;
 use crate::steps::scope::{SKIPPED, text_if_unrecorded};
-use crate::steps::table::{Occasion, StateTable, encode};
+use crate::steps::table::{Occasion, PREFETCHED_KEYS, StateTable, encode};
 use crate::steps::{Doubt, Form, Holdings, Keyed, Scope, Stage};
 use crate::time::{Millis, NEVER};
 use crate::windows::{Origin, Window};
@@ -69,6 +69,7 @@ pub(crate) fn stage<A: Aggregation>(
                 moment: NEVER,
                 waiting: Events::new(),
                 has_paused: false,
+                has_many_keys: false,
                 buffer: Vec::new(),
             })
         }),
@@ -90,6 +91,8 @@ struct Windowing<A: Aggregation> {
     /// The events of the current round that are still to be handled.
     waiting: Events<A::In>,
     has_paused: bool,
+    /// Whether the table is too large for the cache.
+    has_many_keys: bool,
     buffer: Vec<u8>,
 }
 
@@ -148,6 +151,11 @@ impl<A: Aggregation> Windowing<A> {
 
     #[inline]
     fn handle(&mut self, event: Event<A::In>, scope: &mut Scope) -> Result<(), Halt> {
+        if self.has_many_keys && self.waiting.len().is_multiple_of(PREFETCHED_KEYS) {
+            let next = self.waiting.iter().take(PREFETCHED_KEYS);
+            let keys = next.map(|event| self.sender.aggregation.key_text(&event.value));
+            self.table.prefetch(&Vec::from_iter(keys));
+        }
         let (text, Event { stamp, value }) = (text_if_unrecorded(&event), event);
         let (now, time, origin) = (stamp.time, stamp.own_time(), stamp.origin());
         let (aggregation, horizon) = (self.sender.aggregation.clone(), self.horizon(now));
@@ -228,6 +236,7 @@ impl<A: Aggregation> Windowing<A> {
     /// The last stage pauses when it has a full piece of results, since the windows of all keys may end at once.
     fn fire_timers(&mut self, until: Millis, tick: Tick, scope: &mut Scope) -> Result<(), Halt> {
         let is_last = self.sender.name.number + 1 == scope.gaps.len();
+        let mut fired = 0;
         while let Some((end, key)) = self.table.take_timer(until) {
             if let Some(later) = self.wake(&key, &self.sender.name.timer(end, &key), scope)? {
                 self.table.apply(&key, Order::WakeAt(later));
@@ -241,6 +250,10 @@ impl<A: Aggregation> Windowing<A> {
                 self.table.apply(&key, Order::Forget);
             }
             self.freeze(&key);
+            fired += 1;
+            if self.has_many_keys && fired % PREFETCHED_KEYS == 0 {
+                self.table.prefetch_timers();
+            }
             if is_last && self.sender.outputs.len() >= ROUND_RECORDS as usize {
                 self.has_paused = true;
                 break;
@@ -479,6 +492,7 @@ impl<A: Aggregation> Stage for Windowing<A> {
     ) -> Work<'a, Batch> {
         if !take(&mut self.has_paused) {
             self.waiting = events.map(typed).unwrap_or_default();
+            self.has_many_keys = self.table.holdings().keys > 20_000;
         }
         let ran = self.run_round(tick, scope);
         Box::pin(ready(ran.map(|()| Box::new(take(&mut self.sender.outputs)) as Batch)))

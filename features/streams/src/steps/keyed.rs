@@ -18,6 +18,9 @@ use crate::format::shard_of;
 use crate::time::Millis;
 use crate::windows::Origin;
 
+/// The cache misses of so many keys overlap. glibc's allocator keeps no more freed blocks of a size at hand.
+const KEYS_AT_ONCE: usize = 7;
+
 /// Computes the key of an event. It runs in the sender and again in the receiver, which is cheaper than
 /// carrying the key along.
 pub(crate) type KeyOf<T> = Arc<dyn Fn(&T) -> String + Send + Sync>;
@@ -63,26 +66,31 @@ pub(crate) fn split<T: Wire>(
     workers: usize,
     scope: &mut Scope,
 ) -> Vec<Batch> {
-    let events = typed::<T>(batch);
+    let mut events = typed::<T>(batch);
     // The shares are never quite even, and an extra eighth saves most of them from growing.
     let capacity = events.len() * 9 / 8 / workers;
     let mut shares: Vec<_> = (0..workers).map(|_| Events::with_capacity(capacity)).collect();
     let (watch, mut results) = (scope.watch.clone(), Vec::new());
     let _watched = watch.begin("the function for its key", Place::Step);
-    for event in events {
-        if scope.skips(&event, Place::Step) {
-            continue;
-        }
-        watch.enter(&event.stamp);
-        let key = catch_panic(|| key_of(&event.value));
-        match key.and_then(|key| check_key(&key).map(|()| key)) {
-            Ok(key) => {
-                if let Some(origin) = event.stamp.origin().filter(|it| !it.is_declared()) {
-                    results.push((origin, Some(hash(key.bytes()))));
+    if !scope.repairs.skipped.is_empty() {
+        events.retain(|event| !scope.skips(event, Place::Step));
+    }
+    let mut keys = Vec::with_capacity(KEYS_AT_ONCE);
+    while !events.is_empty() {
+        keys.extend(events.iter().take(KEYS_AT_ONCE).map(|event| {
+            watch.enter(&event.stamp);
+            catch_panic(|| key_of(&event.value))
+        }));
+        for (event, key) in events.drain(..keys.len()).zip(keys.drain(..)) {
+            match key.and_then(|key| check_key(&key).map(|()| key)) {
+                Ok(key) => {
+                    if let Some(origin) = event.stamp.origin().filter(|it| !it.is_declared()) {
+                        results.push((origin, Some(hash(key.bytes()))));
+                    }
+                    shares[owner(shard_of(&key), workers)].push_back(event);
                 }
-                shares[owner(shard_of(&key), workers)].push_back(event);
+                Err(why) => scope.refuse(&event, format!("it has no key for {kind}: {why}")),
             }
-            Err(why) => scope.refuse(&event, format!("it has no key for {kind}: {why}")),
         }
     }
     let strays = scope.passages.follow_to_keys(kind, results);

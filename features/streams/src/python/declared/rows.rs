@@ -110,7 +110,9 @@ impl<'a> Row<'a> {
     }
 
     pub(super) fn to_json(&self) -> Json {
-        let mut json = vec![b'{'];
+        let length = self.0.iter().map(|(name, value)| name.len() + value.len() + 4).sum::<usize>();
+        let mut json = Vec::with_capacity(length + 1);
+        json.push(b'{');
         for (index, (name, value)) in self.0.iter().enumerate() {
             json.extend((index > 0).then_some(b','));
             serde_json::to_writer(&mut json, name).expect("text is JSON");

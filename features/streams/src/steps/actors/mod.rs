@@ -27,7 +27,7 @@ use self::state::Live;
 use self::undo::CallLog;
 use super::keyed::{KeyOf, StageName};
 use super::scope::text_if_unrecorded;
-use super::table::{Occasion, StateTable, encode};
+use super::table::{Occasion, PREFETCHED_KEYS, StateTable, encode};
 use super::{Form, Holdings, Scope, Stage};
 use crate::actor::{StreamActor, StreamContext};
 use crate::batch::{Batch, Event, Events, Place, Stamp, typed};
@@ -37,9 +37,6 @@ use crate::limits::{CALL_LOG_BYTES, TIMER_OUTPUTS_MAX};
 use crate::spool::Piece;
 use crate::time::Millis;
 use crate::windows::Setting;
-
-/// The number of events whose keys are looked up together.
-const PREFETCHED_KEYS: usize = 32;
 
 pub(super) struct KeyedActors<A: StreamActor> {
     name: StageName,

@@ -16,8 +16,9 @@ use std::collections::BTreeSet;
 use std::hint::black_box;
 
 use compact_str::CompactString;
-use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
+use hashbrown::{Equivalent, HashMap};
+use smallvec::SmallVec;
 
 use self::entry::{Entry, HIDDEN, Lifetimes};
 pub(crate) use self::entry::{Hiding, State};
@@ -27,6 +28,9 @@ use crate::actor::Order;
 use crate::format::{SHARDS, shard_of};
 use crate::limits::SWEEP_INTERVAL;
 use crate::time::{Millis, NEVER, millis};
+
+/// The number of keys that are looked up together.
+pub(crate) const PREFETCHED_KEYS: usize = 32;
 
 /// Short keys lie within the table, which saves a cache miss for each event.
 type Key = CompactString;
@@ -46,6 +50,17 @@ struct Shard<S> {
     entries: HashMap<Key, Entry<S>>,
     /// The keys that were changed or deleted since the last checkpoint.
     changed: Vec<Key>,
+}
+
+/// Finds the entry that a key probably has, without waiting for the memory that a comparison would read.
+#[derive(Hash)]
+struct SameHash<'a>(&'a str);
+
+impl Equivalent<Key> for SameHash<'_> {
+    #[inline]
+    fn equivalent(&self, _: &Key) -> bool {
+        true
+    }
 }
 
 /// What a handler finds of its key.
@@ -82,16 +97,28 @@ impl<S> StateTable<S> {
         }
     }
 
-    /// Brings the entries of some keys into the cache. In a tight loop, their misses overlap.
-    pub(crate) fn prefetch(&self, keys: &[String]) {
-        for key in keys {
-            let entry = self.shards[usize::from(shard_of(key))].entries.get(&**key);
+    /// Brings the entries of some keys into the cache. In tight loops, their misses overlap.
+    pub(crate) fn prefetch(&self, keys: &[impl AsRef<str>]) {
+        let shards = keys.iter().map(|key| &self.shards[usize::from(shard_of(key.as_ref()))]);
+        let shards: SmallVec<[_; PREFETCHED_KEYS]> = shards.collect();
+        let entries = shards
+            .iter()
+            .zip(keys)
+            .filter_map(|(shard, key)| shard.entries.get_key_value(&SameHash(key.as_ref())));
+        let entries: SmallVec<[_; PREFETCHED_KEYS]> = entries.collect();
+        for (key, entry) in entries {
+            let state = match &entry.state {
+                State::Stored(bytes) => bytes.first().zip(bytes.last()).map(|(a, b)| a ^ b),
+                State::New | State::Live(_) => None,
+            };
             // Nothing uses these fields, so the compiler would otherwise not load them.
-            black_box(entry.map(|entry| {
-                let rare = (entry.timers.is_empty(), entry.past.is_some());
-                (entry.is_changed, entry.last_event, rare, std::mem::discriminant(&entry.state))
-            }));
+            black_box((key.len(), entry.is_changed, entry.timers.is_empty(), state));
         }
+    }
+
+    /// Does the same for the keys of the next timers.
+    pub(crate) fn prefetch_timers(&self) {
+        self.prefetch(&Vec::from_iter(self.timers.iter().take(PREFETCHED_KEYS).map(|it| &it.1)));
     }
 
     /// Returns the state of a key for a handler, and notes the key for the next checkpoint.
