@@ -18,11 +18,16 @@ class CallLog:
     def __init__(self) -> None:
         #: The position of the call under way. It is kept up to date only for calls that are unusual or fail.
         self.position = 0
-        self.clear()
+        #: About how many bytes the calls of all keys take.
+        self.size = 0
+        self._rounds: deque[bytes] = deque()
+        self._unpacked: Iterator[tuple[str, int, bytes]] = iter(())
+        self._omitted: set[int] = set()
+        self._taken = 0
 
     def add_round(self, keys: list[str], times: list[int], lines: list[bytes]) -> None:
         self._rounds.append(msgspec.msgpack.encode((keys, times, lines)))
-        self.bytes += len(self._rounds[-1])
+        self.size += len(self._rounds[-1])
 
     def omit(self, position: int) -> None:
         """Notes that the event under way has failed, or is logged with its key."""
@@ -41,9 +46,6 @@ class CallLog:
 
     def clear(self) -> None:
         """Drops all events between two rounds. Each key must have taken a snapshot or its events before."""
-        #: About how large the calls of all keys are.
-        self.bytes = 0
-        self._rounds: deque[bytes] = deque()
-        self._unpacked: Iterator[tuple[str, int, bytes]] = iter(())
-        self._omitted: set[int] = set()
-        self._taken = self.position
+        self._rounds.clear()
+        self._omitted.clear()
+        self.size, self._unpacked, self._taken = 0, iter(()), self.position

@@ -68,8 +68,8 @@ class Stage(Entries):
             work.handle_all(keys, times)
         finally:
             current.orders = current.missed_until = current.freed_until = None
-        self.log.bytes += CALL_BYTES * len(work.fired)
-        if self.log.bytes > CALL_LOG_BYTES:
+        self.log.size += CALL_BYTES * len(work.fired)
+        if self.log.size > CALL_LOG_BYTES:
             self.take_snapshots(self.changed)
             self.log.clear()
         return work.report()

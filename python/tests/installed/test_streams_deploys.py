@@ -106,6 +106,23 @@ class Deploying(StreamCase):
 
 
 class Columns(Deploying):
+    def test_a_replaced_column_behind_a_function_makes_the_next_stage_withhold_its_windows(self):
+        def chain(extra):
+            tens = self.events.group_by("k").tumbling(0.01).aggregate(n=count(), extra=extra)
+            return tens.filter(lambda it: it["n"]).group_by("k").tumbling(0.02).aggregate(n=sum_of("n"))
+
+        self.deploy(chain(count()), range(25))
+        with self.deployed(chain(max_of("v")), range(25, 62)) as stream:
+            eventually(lambda: (stream.status().watermark, stream.status().left_out) == (60, 1))
+        self.assertEqual(self.table("n"), {0: (20,), 40: (20,)})
+
+    def test_a_top_list_counts_the_results_without_a_score(self):
+        events = self.source([{"time": 1, "k": "a", "v": None}, {"time": 1, "k": "b", "v": 1}]).time("time")
+        best = events.group_by("k").tumbling(1).aggregate(v=max_of("v")).group_by().top(2, by="v")
+        (warning,) = best.write(streams.json_lines(self.folder / "out")).run().warnings
+        self.assertRegex(warning, r"score is null.*\(once\)")
+        self.assertEqual(self.table("k"), {0: ("b",)})
+
     def test_a_new_column_is_null_in_earlier_windows_whose_other_columns_are_still_corrected(self):
         windows = self.events.group_by("k").tumbling(0.01)
         self.deploy(windows.aggregate(n=count(), sum=sum_of("v")).changes(), [1, 11, 12])

@@ -43,6 +43,11 @@ pub(crate) trait Aggregation: Sized + Send + Sync + 'static {
 
     fn summary_of(&self, event: Self::In, stamp: &Stamp) -> Result<Self::Summary, String>;
 
+    /// Whether the summary of an event shows that a top list has no place for it.
+    fn is_unranked(&self, _summary: &Self::Summary) -> bool {
+        false
+    }
+
     fn merge(&self, summary: &mut Self::Summary, other: &Self::Summary);
 
     /// Adds a pane to the summary of a window. The outcome must not depend on whether the pane was compacted.

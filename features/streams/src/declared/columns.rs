@@ -136,6 +136,12 @@ impl NewFields {
         self.have_passed_code |= way.is_some_and(|way| !way.steps.is_empty());
     }
 
+    /// Returns up to when code may have made any field of a column that this deploy has replaced.
+    pub(crate) fn spoilt_until(&self) -> Option<Millis> {
+        let replaced = self.list.iter().filter(|(.., is_replaced)| *is_replaced);
+        replaced.map(|(_, until, _)| *until).max().filter(|_| self.have_passed_code)
+    }
+
     /// A column that was there before a field cannot have been made of that.
     fn null_until(&self, column: &Column, is_new: bool) -> Option<Millis> {
         let is_unknown = self.have_passed_code || column.fields.is_none();

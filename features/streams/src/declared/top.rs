@@ -69,6 +69,10 @@ impl<T: Wire + Clone, S: Wire + Clone + PartialOrd, U: Wire> Aggregation for Top
         Ok(score.map(|score| (score, result)).into_iter().collect())
     }
 
+    fn is_unranked(&self, summary: &Self::Summary) -> bool {
+        summary.is_empty()
+    }
+
     fn merge(&self, best: &mut Self::Summary, others: &Self::Summary) {
         for other in others {
             let place = best.partition_point(|it| comes_before(it, other));

@@ -171,6 +171,9 @@ impl<A: Aggregation> Windowing<A> {
             }
             aggregation.summary_of(value, &stamp).map(Some)
         });
+        if matches!(&summary, Ok(Ok(Some(summary))) if aggregation.is_unranked(summary)) {
+            self.sender.name.doubt(Doubt::Unranked, 1, scope);
+        }
         let mut change = Change {
             sender: &mut self.sender,
             group,

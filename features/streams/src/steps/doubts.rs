@@ -26,6 +26,7 @@ pub(crate) enum Doubt {
     ChangingName,
     FailedTimer,
     FailedResult,
+    Unranked,
 }
 
 impl Doubt {
@@ -94,6 +95,9 @@ impl Doubt {
             }
             Self::FailedResult => {
                 "or a step after it has set results of windows or timers aside, which are therefore missing: the latest bad records have the cause; if the stream has gone on, only a rewind brings them back"
+            }
+            Self::Unranked => {
+                "has left results out of its lists whose score is null or NaN, as that of a new column is at first: if that is intended, drop them with `filter`"
             }
             Self::MissingRow => {
                 "has found no row for the key of an event: if there should be one, compare how both spell the key"
