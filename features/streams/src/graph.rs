@@ -39,6 +39,8 @@ pub(crate) struct Graph {
     pub(crate) retractions: Retractions,
     /// The columns of each stage that has named ones.
     pub(crate) columns: BTreeMap<usize, Columns>,
+    /// The field by which each top list ranks, if that is known.
+    pub(crate) scores: BTreeMap<usize, String>,
     /// These two steps take batches of `SetAside`.
     pub(crate) bad: Option<Box<dyn Step>>,
     pub(crate) late: Option<Box<dyn Step>>,
@@ -136,6 +138,7 @@ impl Graph {
             writes: Vec::new(),
             retractions: Retractions::default(),
             columns: BTreeMap::new(),
+            scores: BTreeMap::new(),
             bad: None,
             late: None,
             archive: None,

@@ -12,8 +12,10 @@ import warnings
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
+from .._runtime.poison import end_if_poisoned
 from .actors import check_function, check_new_state
 from .cursor import Cursor
+from .errors import explained
 from .events import decode, encode_event, encode_plain
 from .parts import Function
 from .states import codec_of
@@ -111,9 +113,14 @@ class OwnAggregates(Function):
         # This is a copy, so a class that changes its event does not change the other columns.
         fields: dict[str, Any] = decode(encode_event(event).encode())
         for name, cls in self.classes.items():
-            state = cls()
-            _check_outcome(state, "add", state.add(event))
-            fields[state_field(name)] = encode_plain(self.codecs[name].dump(state))
+            try:
+                state = cls()
+                _check_outcome(state, "add", state.add(event))
+                fields[state_field(name)] = encode_plain(self.codecs[name].dump(state))
+            except Exception as error:
+                end_if_poisoned(error)
+                # Only the node knows whether the column is too new for this event, so that it does not count.
+                fields[state_field(name)] = [f"the function of `aggregate` has failed: {explained(error)}"]
         return fields
 
     def merge(self, states: list[str]) -> str:

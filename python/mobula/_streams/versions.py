@@ -7,12 +7,14 @@ compares the digests.
 from __future__ import annotations
 
 import ast
+import builtins
 import dis
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import takewhile
 from pathlib import Path
+from symtable import symtable
 from types import CodeType, FunctionType
 from typing import Any
 
@@ -28,6 +30,7 @@ IMPORTS = (ast.Import, ast.ImportFrom)
 SCRIPT_ONLY = "__name__ == '__main__'"
 #: A statement that calls one of these methods builds or starts a stream.
 STREAM_METHODS = {"aggregate", "declare", "group_by"}
+HARMLESS_NAMES = {"mobula", "streams", *vars(builtins)}
 
 
 def with_versions(calls: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -116,7 +119,7 @@ def _parsed(text: bytes) -> ast.Module:
     module = ast.parse(text)
     for node in ast.walk(module):
         if isinstance(node, (ast.Module, *DEFINITIONS)) and ast.get_docstring(node) is not None:
-            del node.body[0]
+            node.body = node.body[1:] or [ast.Pass()]
     return module
 
 
@@ -130,14 +133,15 @@ def _statements_for(name: str, text: bytes) -> list[ast.stmt]:
             statements.append(it)
     used: list[ast.stmt] = []
     needed = {name, "*"}
-    while (found := [it for it in statements if _may_change(it, needed)]) != used:
+    definitions = {it.name: it for it in statements if isinstance(it, DEFINITIONS)}
+    while (found := [it for it in statements if _may_change(it, needed, definitions)]) != used:
         used = found
-        needed |= {node.id for it in used for node in ast.walk(it) if isinstance(node, ast.Name)}
+        needed.update(*map(_globals_in, used))
     # The order of functions and imports matters only among those of one name.
     return sorted(used, key=lambda it: sorted(_bound(it)) if isinstance(it, DEFINITIONS + IMPORTS) else [])
 
 
-def _may_change(statement: ast.stmt, names: set[str]) -> bool:
+def _may_change(statement: ast.stmt, names: set[str], definitions: Mapping[str, ast.stmt]) -> bool:
     """Whether a statement binds one of these names, or may change a value behind one."""
     if _bound(statement) & names or "globals" in names:
         return True
@@ -145,11 +149,45 @@ def _may_change(statement: ast.stmt, names: set[str]) -> bool:
         # A decorator or a base class may keep a registry.
         takers = [*statement.decorator_list, *getattr(statement, "bases", ())]
         return any(not ast.unparse(it).split("(")[0].endswith("dataclass") for it in takers)
-    if any(isinstance(it, ast.Attribute) and it.attr in STREAM_METHODS for it in ast.walk(statement)):
+    if _builds_a_stream(statement) or isinstance(statement, IMPORTS):
         return False
-    if isinstance(statement, ast.Assign):
-        return not all(isinstance(it, ast.Name) for it in statement.targets)
-    return not isinstance(statement, (ast.AnnAssign, *IMPORTS))
+    if isinstance(statement, (ast.Assign, ast.AnnAssign)):
+        targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
+        is_plain = all(isinstance(it, ast.Name) for it in targets)
+    else:
+        is_plain = any(map(_builds_a_stream, _called_by(statement, definitions)))
+    calls = [it for it in ast.walk(statement) if isinstance(it, ast.Call)]
+    reached = {it.id for call in calls for it in ast.walk(call) if isinstance(it, ast.Name)}
+    reached.update(*map(_globals_in, _called_by(statement, definitions)))
+    # Passing a function on changes nothing, and neither does using Mobula or a built-in function.
+    return not is_plain or bool(reached & names - definitions.keys() - HARMLESS_NAMES)
+
+
+def _builds_a_stream(statement: ast.stmt) -> bool:
+    return any(isinstance(it, ast.Attribute) and it.attr in STREAM_METHODS for it in ast.walk(statement))
+
+
+def _called_by(statement: ast.stmt, definitions: Mapping[str, ast.stmt]) -> list[ast.stmt]:
+    """Returns the functions and classes of its module that a statement calls by name, also indirectly."""
+    found = [statement]
+    for caller in found:
+        for node in ast.walk(caller):
+            if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
+                callee = definitions.get(node.func.id)
+                found += [callee] if callee and callee not in found else []
+    return found[1:]
+
+
+def _globals_in(statement: ast.stmt) -> set[str]:
+    """Returns the names that a statement uses, except for the local variables of its functions."""
+    source = ast.unparse(ast.fix_missing_locations(statement))
+    names, tables = set(), [symtable(source, "<statement>", "exec")]
+    for table in tables:
+        tables += table.get_children()
+        # The body of a class can read a global variable before it binds the same name.
+        is_function = table.get_type() == "function"
+        names |= {it.get_name() for it in table.get_symbols() if it.is_global() or not is_function}
+    return names
 
 
 def _bound(statement: ast.stmt) -> set[str]:

@@ -4,6 +4,7 @@ import json
 import random
 import subprocess
 import sys
+import textwrap
 from collections import defaultdict
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -115,6 +116,24 @@ class Columns(Deploying):
         with self.deployed(chain(max_of("v")), range(25, 62)) as stream:
             eventually(lambda: (stream.status().watermark, stream.status().left_out) == (60, 1))
         self.assertEqual(self.table("n"), {0: (20,), 40: (20,)})
+
+    def test_a_new_aggregate_that_fails_for_the_nulls_of_a_new_column_leaves_the_others_whole(self):
+        def chain(first, second):
+            tens = self.events.group_by("k").tumbling(0.01).aggregate(n=count(), **first)
+            return tens.group_by().tumbling(0.04).aggregate(n=sum_of("n"), **second)
+
+        self.deploy(chain({}, {}), range(15))
+        self.deploy(chain({"v": count()}, {"all": Values}), range(15, 82))
+        self.assertEqual(self.table("n", "all"), {0: (40, None), 40: (40, [10] * 4)})
+
+    def test_a_top_list_whose_score_is_replaced_is_withheld_from_the_next_stage(self):
+        def chain(score):
+            tens = self.events.group_by("k").tumbling(0.01).aggregate(n=count(), score=score)
+            return tens.group_by().top(1, by="score").group_by().tumbling(0.04).aggregate(n=sum_of("n"))
+
+        self.deploy(chain(count()), range(15))
+        self.deploy(chain(max_of("v")), range(15, 82))
+        self.assertEqual(self.table("n"), {40: (40,)})
 
     def test_a_top_list_counts_the_results_without_a_score(self):
         events = self.source([{"time": 1, "k": "a", "v": None}, {"time": 1, "k": "b", "v": 1}]).time("time")
@@ -237,6 +256,23 @@ class Digests(TestCase):
         self.assertEqual(self.digests(app(**HARMLESS)), first)
         for changed in app(factor=2), app().replace("\ndef scaled", "if True:\n    FACTOR += 1\ndef scaled"):
             self.assertFalse(set(self.digests(changed)) & set(first))
+
+    def test_a_call_in_an_assignment_counts_if_it_may_change_what_a_function_uses(self):
+        def digests(call):
+            code = f"def load(it):\n    global FACTOR\n    FACTOR = it\nloaded = {call}\ndef scaled"
+            return self.digests(app().replace("def scaled", code))
+
+        self.assertNotEqual(digests("load(2)"), digests("load(3)"))
+        self.assertEqual(digests("abs(2)"), digests("abs(3)"))
+
+    def test_neither_a_function_that_builds_the_stream_nor_a_local_variable_counts(self):
+        def digests(columns):
+            head, _, body = app(columns=columns, docstring="stream = None").partition("events =")
+            body, start, rest = body.partition("stream.workers")
+            body = textwrap.indent(f"global stream\nevents ={body}", "    ")
+            return self.digests(f"{head}def build():\n{body}build()\n{start}{rest}")
+
+        self.assertEqual(digests("n=streams.count()"), digests("n=streams.count(), m=streams.count()"))
 
 
 class Cluster(TestCase):

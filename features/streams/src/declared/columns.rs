@@ -136,10 +136,13 @@ impl NewFields {
         self.have_passed_code |= way.is_some_and(|way| !way.steps.is_empty());
     }
 
-    /// Returns up to when code may have made any field of a column that this deploy has replaced.
-    pub(crate) fn spoilt_until(&self) -> Option<Millis> {
-        let replaced = self.list.iter().filter(|(.., is_replaced)| *is_replaced);
-        replaced.map(|(_, until, _)| *until).max().filter(|_| self.have_passed_code)
+    /// Returns up to when a stage can compute nothing: code may have made any field of a column that this deploy
+    /// has replaced, or the `score` of a top list is null.
+    pub(crate) fn spoilt_until(&self, score: Option<&String>) -> Option<Millis> {
+        let spoilt = self.list.iter().filter(|(name, _, is_replaced)| {
+            (*is_replaced && self.have_passed_code) || Some(name) == score
+        });
+        spoilt.map(|(_, until, _)| *until).max()
     }
 
     /// A column that was there before a field cannot have been made of that.

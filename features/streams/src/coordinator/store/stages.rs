@@ -107,7 +107,8 @@ impl Store {
                 let former = former.get(&kind).filter(|_| !is_new);
                 let mut is_final =
                     follows_new_stage || former.is_some_and(|it| it.is_rerouted_in(&present));
-                gap.missed_until = gap.missed_until.max(new_fields.spoilt_until());
+                let spoilt_until = new_fields.spoilt_until(graph.scores.get(&number));
+                gap.missed_until = gap.missed_until.max(spoilt_until);
                 if let Some(columns) = graph.columns.get(&number) {
                     let now = passed_until.filter(|_| !is_new);
                     gap.slots = slots.filter(|_| now.is_some()).unwrap_or_default();

@@ -66,7 +66,8 @@ enum Function {
     Last,
     Collect,
     /// A class of the user's, with the function that merges a list of its states. A step before the stage has put
-    /// the state for one event into the field, and one after it makes the result of such a list for each pane.
+    /// the state for one event into the field, or a list with the reason why it has none. A step after the stage makes
+    /// the result of such a list of states for each pane.
     Own {
         class: String,
         merge: usize,
@@ -272,6 +273,10 @@ impl Column {
             Function::Distinct => Cell::Distinct([identity(json)].into()),
             Function::First | Function::Last | Function::Collect => {
                 Cell::Timed(vec![(stamp.own_time(), source_of(stamp), json.into())])
+            }
+            Function::Own { .. } if json.starts_with('[') => {
+                let reason = serde_json::from_str(json).map(|[reason]: [String; 1]| reason);
+                return Err(reason.unwrap_or_else(|error| error.to_string()));
             }
             Function::Own { .. } => Cell::States(vec![json.into()]),
         })

@@ -100,6 +100,7 @@ impl DeclaredCall {
                         Row::of(&result)?.completed(&columns).with("rank", &rank.to_string())
                     }),
                 };
+                graph.scores.insert(graph.stages.len(), by.clone());
                 top.add_to(graph, kind, &format!("of {by} by {key:?}"));
             }
             Self::Join { kind, other, on, within, prefix } => {
