@@ -105,6 +105,9 @@ pub(crate) struct History {
     /// Where the last rewind has begun to read early, with the offset and the time that it was asked for.
     #[serde(default)]
     pub(crate) early_starts: Vec<(PartitionId, u64, Millis)>,
+    /// The shape of the definition that has earned the credits of the checkpoint.
+    #[serde(default)]
+    pub(crate) shape: u32,
     /// Whether a handler in Rust has ever failed, so that the stages log their calls.
     #[serde(default)]
     pub(crate) logs_calls: bool,
@@ -253,6 +256,9 @@ pub(crate) struct Totals {
     pub(crate) latest_bad: VecDeque<SetAside>,
     #[serde(default)]
     pub(crate) left_out: u64,
+    /// How many more timers or results may fail, by the stage and the index of their tally.
+    #[serde(default)]
+    pub(crate) credits: BTreeMap<String, Vec<f64>>,
 }
 
 #[derive(Serialize, Deserialize)]

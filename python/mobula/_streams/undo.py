@@ -46,5 +46,6 @@ def undo(stage: Entries, key: str, entry: Entry, read: Callable[[bytes], Any]) -
         raise StreamStuck(f"{problem}: handlers must depend only on the state and the event") from None
     finally:
         vars(current).update(outer)
-    # No call is repeated twice.
-    stage.take_snapshots([key])
+    # No call is repeated twice. Without any, a new key stays new.
+    if entry.calls:
+        stage.take_snapshots([key])

@@ -109,6 +109,13 @@ class Failures(StreamCase):
         self.assertEqual((status.state, status.bad), ("running", 12))
         self.assertRegex("\n".join(status.warnings), r"by-shop or a step after it has set .*\(12 times\)")
 
+    def test_a_restart_keeps_the_credit_of_code_that_has_worked(self):
+        for minutes, sent in (range(30), 29), (range(30, 36), 31):
+            sales = self.sales(minutes, lambda minute, _: int(not 29 <= minute < 33))
+            totals = self.totals(sales.follow().idle_after(float("inf")))
+            with self.start(totals.map(lambda it: 6 // it["total"])):
+                eventually(lambda sent=sent: len(written(self.folder / "out")) == 3 * sent)
+
     def test_a_higher_share_of_bad_records_also_holds_for_results(self):
         totals = self.totals(self.sales(range(20), lambda _, shop: shop))
         self.assertEqual(self.run_to_end(totals.map(lambda it: 12 // it["total"]).bad_rows_max(0.5)).bad, 20)
@@ -136,7 +143,7 @@ class NullKeys(StreamCase):
         self.source([{"t": 20 * MINUTE_MS, "category": "garden"}])
         with counts.start("test", journal=self.folder / "journal.db") as stream:
             wait_for_rows(240)
-            self.assertRegex("\n".join(stream.status().warnings), "has set results of windows")
+            eventually(lambda: "has set results of windows" in "\n".join(stream.status().warnings))
         letters = [json.loads(it["record"]) for it in written(self.folder / "bad")]
         self.assertEqual([(it["category"], it["clicks"]) for it in letters], [(None, 1)] * 240)
 

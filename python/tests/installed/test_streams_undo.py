@@ -45,20 +45,28 @@ class Failing(Careful):
         assert ctx.time % 5
 
 
+def stage_of(cls):
+    return Stage(cls, SimpleNamespace(numbers=[0], set_key=lambda _: None, set_timer=lambda *_: None))
+
+
+def run_round(stage, keys, times, lines, late, now):
+    """Returns the outputs and the report."""
+    details = {"watermark": now, "until": now, "unusual": late, "skipped_timers": [], "checked_keys": []}
+    lateness = {"span": 0, "windows": 0, "results": 0}
+    *sent, report = stage.run(Events(lines, decode), keys, times, lateness, False, None, **details)
+    return sent, json.loads(report)
+
+
 def outputs_of(cls, seed):
-    draw, now, outputs, failures = random.Random(seed), 0, [], 0
-    cursor = SimpleNamespace(numbers=[0], set_key=lambda _: None, set_timer=lambda *_: None)
-    stage = Stage(cls, cursor)
+    draw, stage, now, outputs, failures = random.Random(seed), stage_of(cls), 0, [], 0
     for _ in range(30):
         times = sorted(now + draw.randint(1, 9) for _ in range(draw.randrange(8)))
         keys = [draw.choice("abc") for _ in times]
         lines = [b"%d" % draw.randint(1, 1000) for _ in times]
         late = [[index, time - 4, None, False] for index, time in enumerate(times) if draw.random() < 0.15]
         now += 9
-        details = {"watermark": now, "until": now, "unusual": late, "skipped_timers": [], "checked_keys": []}
-        lateness = {"span": 0, "windows": 0, "results": 0}
-        *sent, report = stage.run(Events(lines, decode), keys, times, lateness, False, None, **details)
-        outputs, failures = outputs + sent, failures + len(json.loads(report)["bad"])
+        sent, report = run_round(stage, keys, times, lines, late, now)
+        outputs, failures = outputs + sent, failures + len(report["bad"])
         if draw.random() < 0.1:
             stage.save(None)
     return outputs, failures
@@ -71,3 +79,8 @@ class Undo(unittest.TestCase):
                 (expected, _), (outputs, failures) = outputs_of(Careful, seed), outputs_of(Failing, seed)
             self.assertEqual(outputs, expected, seed)
             self.assertGreater(failures, 0, seed)
+
+    def test_a_key_whose_first_event_fails_does_not_come_to_exist(self):
+        stage, late = stage_of(Failing), [[2, 1, None, False]]
+        run_round(stage, list("abcaa"), [1, 2, 3, 4, 5], [b"1", b"7", b"7", b"7", b"2"], late, 5)
+        self.assertEqual({key: it.state.calls for key, it in stage.entries.items()}, {"a": [1, 2]})

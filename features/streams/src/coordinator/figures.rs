@@ -26,8 +26,6 @@ pub(super) struct Figures {
     pub(super) holdings: BTreeMap<(String, Child), Holdings>,
     /// For each recent round with bad records, the total of records before it and the number of its bad ones.
     recent_bad: Vec<(u64, u64)>,
-    /// How many more timers or results may fail, by the stage and the index of their tally.
-    credits: HashMap<(String, usize), f64>,
     /// The time of each stage on each thread, since the previous period began and since this one did.
     busy: HashMap<(String, Child), [Duration; 2]>,
     periods: [Instant; 2],
@@ -35,8 +33,8 @@ pub(super) struct Figures {
 
 impl Figures {
     pub(super) fn new(totals: Totals, now: Instant) -> Self {
-        let (holdings, recent_bad, credits, busy) = Default::default();
-        Self { totals, holdings, recent_bad, credits, busy, periods: [now; 2] }
+        let (holdings, recent_bad, busy) = Default::default();
+        Self { totals, holdings, recent_bad, busy, periods: [now; 2] }
     }
 
     pub(super) fn add(&mut self, round: &mut Computed) {
@@ -121,7 +119,9 @@ impl Figures {
             }
         }
         for ((kind, index), (tried, failed, example)) in sums {
-            let credit = self.credits.entry((kind.to_owned(), index)).or_insert(CREDIT_AT_START);
+            let credits = self.totals.credits.entry(kind.to_owned()).or_default();
+            credits.resize(credits.len().max(index + 1), CREDIT_AT_START);
+            let credit = &mut credits[index];
             let gain = (share * tried as f64 - failed as f64) / (1.0 - share);
             *credit = (*credit + gain).min(CREDIT_MAX);
             let Some(example) = example.filter(|_| credit.round() <= 0.0) else { continue };

@@ -57,6 +57,9 @@ impl Store {
         self.meet_sides(graph)?;
         self.meet_fields(name, graph);
         self.meet_stages(graph);
+        if std::mem::replace(&mut self.history.shape, graph.shape()) != graph.shape() {
+            self.history.checkpoint.totals.credits.clear();
+        }
         self.history.former_until.get_or_insert(self.history.last_round);
         self.meet_sources(name, graph).await?;
         self.save().await

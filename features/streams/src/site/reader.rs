@@ -259,6 +259,7 @@ impl StreamReader {
             all.iter().find(|(id, _)| *id == chunk.partition).map_or(0, |(_, offset)| *offset)
         });
         let early_start = post.plan.early_starts.iter().find(|(id, ..)| *id == chunk.partition);
+        bad.retain(|(record, _)| early_start.is_none_or(|(_, end, _)| record.stamp.offset >= *end));
         run.review(|stamp, record| {
             if early_start.is_some_and(|(_, end, from)| stamp.offset < *end && stamp.time < *from) {
                 return false;

@@ -183,6 +183,18 @@ async fn a_rewind_sends_whole_windows_although_the_events_are_ahead_of_the_broke
     assert_eq!(counts, [(0, 6), (10, 10), (20, 10), (20, 10)]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewind_does_not_repeat_the_bad_records_from_before_its_time() {
+    let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
+    topic.push(0, ["no sale"]);
+    topic.push(0, of_a((1..=31).map(|time| (time, 1))));
+    let node = start(folder.path(), shops::<Shop>(&topic, &out)).await;
+    out.at_least::<Sent>(3).await;
+    node.stream(NAME).rewind(20, Rewind::Repeat).await.unwrap();
+    out.at_least::<Sent>(4).await;
+    assert_eq!(status_when(&node, |status| status.records > 32).await.bad, 1);
+}
+
 /// Adds amounts up, and fails after adding a negative one.
 #[derive(Default, Serialize, Deserialize)]
 struct Till(i64);
