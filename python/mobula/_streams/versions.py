@@ -102,7 +102,11 @@ class Behaviour(WithoutAnnotations):
 
 
 def _digest(code: list[Any]) -> str:
-    return Behaviour().of_deep(code).hex()[:12] if code else ""
+    try:
+        return Behaviour().of_deep(code).hex()[:12] if code else ""
+    except (RecursionError, SyntaxError, ValueError):
+        # Python cannot write every valid statement back, so any edit of such a module counts.
+        return version_of(code)
 
 
 def _is_stage(call: dict[str, Any]) -> bool:
@@ -137,6 +141,11 @@ def _statements_for(name: str, text: bytes) -> list[ast.stmt]:
     while (found := [it for it in statements if _may_change(it, needed, definitions)]) != used:
         used = found
         needed.update(*map(_globals_in, used))
+        # A function of another module may change what has been imported from there.
+        modules = needed | {it.module for it in used if isinstance(it, ast.ImportFrom)}
+        siblings = [it for it in statements if isinstance(it, ast.ImportFrom) and it.module in modules]
+        called = {name for it in statements if _is_assignment(it) for name in _callees(it)}
+        needed.update(*(_bound(it) & called for it in siblings if not (it.module or "").startswith("mobula")))
     # The order of functions and imports matters only among those of one name.
     return sorted(used, key=lambda it: sorted(_bound(it)) if isinstance(it, DEFINITIONS + IMPORTS) else [])
 
@@ -159,8 +168,13 @@ def _may_change(statement: ast.stmt, names: set[str], definitions: Mapping[str, 
     calls = [it for it in ast.walk(statement) if isinstance(it, ast.Call)]
     reached = {it.id for call in calls for it in ast.walk(call) if isinstance(it, ast.Name)}
     reached.update(*map(_globals_in, _called_by(statement, definitions)))
-    # Passing a function on changes nothing, and neither does using Mobula or a built-in function.
-    return not is_plain or bool(reached & names - definitions.keys() - HARMLESS_NAMES)
+    # A function is no value that could change, and neither is Mobula or what is built in.
+    functions = {name for name, it in definitions.items() if not isinstance(it, ast.ClassDef)}
+    return not is_plain or bool(reached & names - functions - HARMLESS_NAMES)
+
+
+def _is_assignment(statement: ast.stmt) -> bool:
+    return isinstance(statement, (ast.Assign, ast.AnnAssign)) and not _builds_a_stream(statement)
 
 
 def _builds_a_stream(statement: ast.stmt) -> bool:
@@ -168,20 +182,28 @@ def _builds_a_stream(statement: ast.stmt) -> bool:
 
 
 def _called_by(statement: ast.stmt, definitions: Mapping[str, ast.stmt]) -> list[ast.stmt]:
-    """Returns the functions and classes of its module that a statement calls by name, also indirectly."""
+    """Returns the functions and classes of its module that a statement may call, also indirectly."""
     found = [statement]
     for caller in found:
-        for node in ast.walk(caller):
-            if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
-                callee = definitions.get(node.func.id)
-                found += [callee] if callee and callee not in found else []
+        callees = [definitions[name] for name in _callees(caller) & definitions.keys()]
+        found += [it for it in callees if it not in found]
     return found[1:]
+
+
+def _callees(statement: ast.stmt) -> set[str]:
+    """Returns the names that a statement calls, or passes to anything but a step of a stream."""
+    nodes: list[ast.expr] = []
+    for call in (it for it in ast.walk(statement) if isinstance(it, ast.Call)):
+        nodes.append(call.func.value if isinstance(call.func, ast.Attribute) else call.func)
+        if getattr(call.func, "attr", None) not in FUNCTION_STEPS:
+            nodes += [*call.args, *(it.value for it in call.keywords)]
+    return {it.id for it in nodes if isinstance(it, ast.Name)}
 
 
 def _globals_in(statement: ast.stmt) -> set[str]:
     """Returns the names that a statement uses, except for the local variables of its functions."""
-    source = ast.unparse(ast.fix_missing_locations(statement))
-    names, tables = set(), [symtable(source, "<statement>", "exec")]
+    tables = [symtable(ast.unparse(ast.fix_missing_locations(statement)), "<statement>", "exec")]
+    names: set[str] = set()
     for table in tables:
         tables += table.get_children()
         # The body of a class can read a global variable before it binds the same name.

@@ -36,6 +36,17 @@ windows = events.group_by("k").tumbling(0.01).aggregate({columns}).map(scaled)
 stream = windows.branch(lambda it: it.changes().write(streams.json_lines("out"))){further}
 stream.workers(1).checkpoint_interval(0.05).declare("test")
 """
+SETTERS = """
+from rates import RATES, add
+
+class Config:
+    rate = 1
+    set = classmethod(lambda cls, it: setattr(cls, "rate", it))
+
+def load(it):
+    global FACTOR
+    FACTOR = it
+"""
 SHOW_DIGESTS = """
 import app, runpy
 from mobula._streams.versions import with_versions
@@ -258,12 +269,14 @@ class Digests(TestCase):
             self.assertFalse(set(self.digests(changed)) & set(first))
 
     def test_a_call_in_an_assignment_counts_if_it_may_change_what_a_function_uses(self):
-        def digests(call):
-            code = f"def load(it):\n    global FACTOR\n    FACTOR = it\nloaded = {call}\ndef scaled"
-            return self.digests(app().replace("def scaled", code))
+        def digest(call):
+            code = f"{SETTERS}loaded = {call}\ndef scaled"
+            return self.digests(app(docstring="Config.rate, RATES").replace("def scaled", code))[0]
 
-        self.assertNotEqual(digests("load(2)"), digests("load(3)"))
-        self.assertEqual(digests("abs(2)"), digests("abs(3)"))
+        (self.folder / "rates.py").write_text("RATES = []\nadd = RATES.append")
+        for call in "load({})", "list(map(load, [{}]))", "Config.set({})", "add({})":
+            self.assertNotEqual(digest(call.format(2)), digest(call.format(3)), call)
+        self.assertEqual(digest("abs(2)"), digest("abs(3)"))
 
     def test_neither_a_function_that_builds_the_stream_nor_a_local_variable_counts(self):
         def digests(columns):

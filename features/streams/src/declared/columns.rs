@@ -140,7 +140,7 @@ impl NewFields {
     /// has replaced, or the `score` of a top list is null.
     pub(crate) fn spoilt_until(&self, score: Option<&String>) -> Option<Millis> {
         let spoilt = self.list.iter().filter(|(name, _, is_replaced)| {
-            (*is_replaced && self.have_passed_code) || Some(name) == score
+            (*is_replaced && self.have_passed_code) || score.is_some_and(|it| lies_in(it, name))
         });
         spoilt.map(|(_, until, _)| *until).max()
     }
@@ -150,8 +150,7 @@ impl NewFields {
         let is_unknown = self.have_passed_code || column.fields.is_none();
         let used = self.list.iter().filter(|(name, _, is_replaced)| {
             let mut fields = column.fields.iter().flatten();
-            (is_unknown && (is_new || *is_replaced))
-                || fields.any(|it| it == name || it.starts_with(&format!("{name}.")))
+            (is_unknown && (is_new || *is_replaced)) || fields.any(|it| lies_in(it, name))
         });
         used.map(|(_, until, _)| *until).max()
     }
@@ -169,4 +168,9 @@ impl Slot {
     fn name(&self) -> &str {
         self.column.split('=').next().unwrap_or_default()
     }
+}
+
+/// Whether a field is a column, or is nested in it.
+fn lies_in(field: &str, column: &str) -> bool {
+    field.strip_prefix(column).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
