@@ -12,6 +12,7 @@ import dis
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from itertools import takewhile
 from pathlib import Path
 from symtable import symtable
@@ -31,6 +32,8 @@ SCRIPT_ONLY = "__name__ == '__main__'"
 #: A statement that calls one of these methods builds or starts a stream.
 STREAM_METHODS = {"aggregate", "declare", "group_by"}
 HARMLESS_NAMES = {"mobula", "streams", *vars(builtins)}
+#: The search asks about each statement many times.
+STATEMENTS_CACHED = 4096
 
 
 def with_versions(calls: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -102,11 +105,16 @@ class Behaviour(WithoutAnnotations):
 
 
 def _digest(code: list[Any]) -> str:
+    if not code:
+        return ""
+    digests = Behaviour()
     try:
-        return Behaviour().of_deep(code).hex()[:12] if code else ""
+        return digests.of_deep(code).hex()[:12]
     except (RecursionError, SyntaxError, ValueError):
         # Python cannot write every valid statement back, so any edit of such a module counts.
-        return version_of(code)
+        plain = WithoutAnnotations()
+        plain.modules = digests.modules
+        return plain.of_deep(code).hex()[:12]
 
 
 def _is_stage(call: dict[str, Any]) -> bool:
@@ -158,13 +166,18 @@ def _may_change(statement: ast.stmt, names: set[str], definitions: Mapping[str, 
         # A decorator or a base class may keep a registry.
         takers = [*statement.decorator_list, *getattr(statement, "bases", ())]
         return any(not ast.unparse(it).split("(")[0].endswith("dataclass") for it in takers)
+    # Data frames have methods of the same names as streams.
+    parts = (it for it in ast.walk(statement) if isinstance(it, (ast.Attribute, ast.Subscript)))
+    if any(isinstance(it.ctx, ast.Store) for it in parts):
+        return True
     if _builds_a_stream(statement) or isinstance(statement, IMPORTS):
         return False
     if isinstance(statement, (ast.Assign, ast.AnnAssign)):
         targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
         is_plain = all(isinstance(it, ast.Name) for it in targets)
     else:
-        is_plain = any(map(_builds_a_stream, _called_by(statement, definitions)))
+        builds = any(map(_builds_a_stream, _called_by(statement, definitions)))
+        is_plain = builds and isinstance(statement, ast.Expr)
     calls = [it for it in ast.walk(statement) if isinstance(it, ast.Call)]
     reached = {it.id for call in calls for it in ast.walk(call) if isinstance(it, ast.Name)}
     reached.update(*map(_globals_in, _called_by(statement, definitions)))
@@ -177,6 +190,7 @@ def _is_assignment(statement: ast.stmt) -> bool:
     return isinstance(statement, (ast.Assign, ast.AnnAssign)) and not _builds_a_stream(statement)
 
 
+@lru_cache(STATEMENTS_CACHED)
 def _builds_a_stream(statement: ast.stmt) -> bool:
     return any(isinstance(it, ast.Attribute) and it.attr in STREAM_METHODS for it in ast.walk(statement))
 
@@ -190,6 +204,7 @@ def _called_by(statement: ast.stmt, definitions: Mapping[str, ast.stmt]) -> list
     return found[1:]
 
 
+@lru_cache(STATEMENTS_CACHED)
 def _callees(statement: ast.stmt) -> set[str]:
     """Returns the names that a statement calls, or passes to anything but a step of a stream."""
     nodes: list[ast.expr] = []
@@ -200,6 +215,7 @@ def _callees(statement: ast.stmt) -> set[str]:
     return {it.id for it in nodes if isinstance(it, ast.Name)}
 
 
+@lru_cache(STATEMENTS_CACHED)
 def _globals_in(statement: ast.stmt) -> set[str]:
     """Returns the names that a statement uses, except for the local variables of its functions."""
     tables = [symtable(ast.unparse(ast.fix_missing_locations(statement)), "<statement>", "exec")]
@@ -212,6 +228,7 @@ def _globals_in(statement: ast.stmt) -> set[str]:
     return names
 
 
+@lru_cache(STATEMENTS_CACHED)
 def _bound(statement: ast.stmt) -> set[str]:
     if isinstance(statement, DEFINITIONS):
         return {statement.name}
