@@ -10,6 +10,7 @@ import copyreg
 import marshal
 import os
 import sys
+import threading
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, ValuesView
 from hashlib import blake2b
 from pathlib import PurePath
@@ -21,6 +22,8 @@ from .annotations import holds_globals
 from .reach import read_globals
 
 PLAIN = frozenset({type(None), bool, int, float, complex, str})
+# All threads share the limit, so a second thread would raise it further, and restore the raised one.
+_recursion_limit = threading.RLock()
 
 
 def version_of(code: Any) -> str:
@@ -68,12 +71,13 @@ class Digests:
 
     def of_deep(self, value: Any) -> bytes:
         # This needs several frames for each level that a pickle can have.
-        limit = sys.getrecursionlimit()
-        sys.setrecursionlimit(6 * limit)
-        try:
-            return self.of(value)
-        finally:
-            sys.setrecursionlimit(limit)
+        with _recursion_limit:
+            limit = sys.getrecursionlimit()
+            sys.setrecursionlimit(6 * limit)
+            try:
+                return self.of(value)
+            finally:
+                sys.setrecursionlimit(limit)
 
     def of(self, value: Any) -> bytes:
         if type(value) in PLAIN:

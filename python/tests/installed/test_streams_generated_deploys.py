@@ -13,7 +13,7 @@ from math import inf
 
 from mobula import streams
 from streams_app import append, written
-from streams_chains import Stage, edited, is_event, survivors, time_of, weighed
+from streams_chains import Stage, edited, is_event, survivors, time_of, unchanged, weighed
 from streams_shops import KEYS, Shops
 from test_streams import StreamCase
 from test_streams_generated import chosen_seeds
@@ -94,8 +94,11 @@ class Trial:
             earlier = (it for past in self.phases for it in past.stages if it == stage)
             if any(name in new for it in earlier for name, _ in it.columns):
                 # A function may have made any field of a column that is replaced.
-                until = phase.start + stage.length
-                for later in phase.stages[number + 1 :]:
+                until, has_code = phase.start + stage.length, False
+                for previous, later in zip(phase.stages[number:], phase.stages[number + 1 :]):
+                    has_code |= later.before is not unchanged or previous.form == "join"
+                    if has_code:
+                        phase.gaps[later] = max(until, phase.gaps.get(later, until))
                     phase.nulls.update({(later, name): until for name, _ in later.columns})
                     until += later.length
 
