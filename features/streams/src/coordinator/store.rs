@@ -57,7 +57,8 @@ impl Store {
         self.meet_sides(graph)?;
         self.meet_fields(name, graph);
         self.meet_stages(graph);
-        if std::mem::replace(&mut self.history.shape, graph.shape()) != graph.shape() {
+        let shape = graph.shape();
+        if std::mem::replace(&mut self.history.shape, shape) != shape {
             self.history.checkpoint.totals.credits.clear();
         }
         self.history.former_until.get_or_insert(self.history.last_round);

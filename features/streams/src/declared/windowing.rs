@@ -7,21 +7,23 @@
 //! - **WG-2** A window is *final* once the lateness has passed since its end. It then takes no events, and is
 //!   neither retracted nor sent again.
 
+mod results;
+
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::mem::take;
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::results::{Change, Sender};
 use super::aggregation::Aggregation;
 use super::group::Group;
 use super::keys::live;
 use super::shape::Shape;
 use super::{Declaration, Declared, Reach, as_json};
 use crate::actor::Order;
-use crate::batch::{Batch, Event, Events, Place, Stamp, hash, typed};
+use crate::batch::{Batch, Event, Events, Place, Stamp, typed};
 use crate::error::{Halt, Work, catch_panic};
 use crate::format::{Gap, Shards, Tick};
 use crate::limits::ROUND_RECORDS;
@@ -31,7 +33,10 @@ use crate::steps::scope::{SKIPPED, text_if_unrecorded};
 use crate::steps::table::{Occasion, PREFETCHED_KEYS, StateTable, encode};
 use crate::steps::{Doubt, Form, Holdings, Keyed, Scope, Stage};
 use crate::time::{Millis, NEVER};
-use crate::windows::{Origin, Window};
+use crate::windows::Origin;
+
+/// The number of keys in a worker beyond which its table is taken to be too large for the cache.
+const CACHED_KEYS_MAX: u64 = 20_000;
 
 /// Returns the definition of a stage. `what` describes the aggregation, as far as that is known.
 pub(crate) fn stage<A: Aggregation>(
@@ -94,30 +99,6 @@ struct Windowing<A: Aggregation> {
     /// Whether the table is too large for the cache.
     has_many_keys: bool,
     buffer: Vec<u8>,
-}
-
-/// Makes results and retractions of windows.
-struct Sender<A: Aggregation> {
-    name: StageName,
-    shape: Shape,
-    aggregation: Arc<A>,
-    outputs: Events<A::Out>,
-}
-
-/// The changes that one event makes to its group.
-struct Change<'a, A: Aggregation> {
-    sender: &'a mut Sender<A>,
-    group: &'a mut GroupOf<A>,
-    key: &'a str,
-    cause: &'a Stamp,
-    /// Windows that end by this time are final (WG-2).
-    horizon: Millis,
-    /// Whether a result that stands may be retracted.
-    may_retract: bool,
-    /// The number of retractions so far.
-    retracted: usize,
-    timers: Vec<Millis>,
-    is_left_out: bool,
 }
 
 impl<A: Aggregation> Windowing<A> {
@@ -374,105 +355,6 @@ impl<A: Aggregation> Windowing<A> {
     }
 }
 
-impl<A: Aggregation> Sender<A> {
-    fn results(&self, group: &GroupOf<A>, window: &Range<Millis>) -> Result<Vec<A::Out>, String> {
-        let compute = || {
-            let summary = group.summary(window, |all, pane| self.aggregation.merge_pane(all, pane));
-            let Some(((key,), value)) = group.key.as_ref().zip(summary) else {
-                return Ok(Vec::new());
-            };
-            self.aggregation.results(key, Window { start: window.start, end: window.end, value })
-        };
-        catch_panic(compute).flatten()
-    }
-
-    /// Returns what tells a window from all others of the stream.
-    fn source(&self, key: &str, window: &Range<Millis>) -> u64 {
-        let numbers = [self.name.hash, window.start as u64, window.end as u64];
-        hash(numbers.into_iter().flat_map(u64::to_le_bytes).chain(key.bytes()))
-    }
-}
-
-impl<A: Aggregation> Change<'_, A> {
-    fn take_back(&mut self, origin: Origin) {
-        for time in self.group.times_replaced_by(origin) {
-            let Some(windows) = self.reopen(time) else { continue };
-            self.group.remove_parts(time, origin);
-            match self.sender.shape {
-                // What is left of the session may be several.
-                Shape::Sessions(gap) => {
-                    let pieces = windows.into_iter().flat_map(|it| self.group.sessions_in(gap, it));
-                    self.timers.extend(pieces.map(|piece| piece.end));
-                }
-                _ => self.timers.extend(windows.into_iter().map(|window| window.end)),
-            }
-        }
-    }
-
-    #[inline]
-    fn add(&mut self, time: Millis, origin: Option<Origin>, summary: A::Summary) {
-        let shape = self.sender.shape;
-        let is_in_time = time == self.cause.time
-            && time >= self.horizon
-            && self.group.sent.last_key_value().is_none_or(|(end, _)| *end <= time);
-        if !is_in_time {
-            let Some(windows) = self.reopen(time) else { return };
-            self.timers.extend(windows.into_iter().map(|window| window.end));
-        }
-        let needs_timers = match origin {
-            Some(origin) => self.group.add_part(time, origin, summary),
-            None => self
-                .group
-                .add(shape, time, summary, |all, other| self.sender.aggregation.merge(all, other)),
-        };
-        if needs_timers {
-            let ends = shape.windows_of(time).into_iter().map(|window| window.end);
-            self.timers.extend(ends.filter(|end| *end > self.horizon));
-        }
-    }
-
-    /// Retracts the windows that a change at a time touches (WG-1), and returns those that are not final. It
-    /// returns `None` if the change must not be made.
-    fn reopen(&mut self, time: Millis) -> Option<Vec<Range<Millis>>> {
-        let shape = self.sender.shape;
-        let mut windows = self.group.windows_touched_by(shape, time);
-        let count = windows.len();
-        windows.retain(|it| {
-            it.end > self.horizon && (self.may_retract || !self.group.sent.contains_key(&it.end))
-        });
-        let is_taken = match shape {
-            // An earlier time could belong to a session that has been dropped.
-            Shape::Sessions(_) => {
-                windows.len() == count
-                    && (time >= self.horizon || windows.first().is_some_and(|it| it.start <= time))
-            }
-            _ => !windows.is_empty(),
-        };
-        self.is_left_out |= !is_taken || windows.len() < count;
-        if !is_taken {
-            return None;
-        }
-        windows.iter().for_each(|window| self.retract(window));
-        Some(windows)
-    }
-
-    fn retract(&mut self, window: &Range<Millis>) {
-        if self.group.sent.remove(&window.end).is_none() {
-            return;
-        }
-        let origin = Origin::of_declared(self.sender.source(self.key, window), window.clone());
-        // The same code has computed this before, so it fails only after a deploy that has broken it.
-        let results =
-            self.sender.results(self.group, window).inspect_err(|_| self.is_left_out = true);
-        for value in results.unwrap_or_default() {
-            let mut stamp = self.cause.output(self.retracted, self.sender.name.hash);
-            stamp.follow_from(origin.retracted());
-            self.sender.outputs.push_back(Event { stamp, value });
-            self.retracted += 1;
-        }
-    }
-}
-
 impl<A: Aggregation> Stage for Windowing<A> {
     fn restore(&mut self, keys: &[u8]) -> Result<(), Halt> {
         self.table.restore(keys)
@@ -495,7 +377,7 @@ impl<A: Aggregation> Stage for Windowing<A> {
     ) -> Work<'a, Batch> {
         if !take(&mut self.has_paused) {
             self.waiting = events.map(typed).unwrap_or_default();
-            self.has_many_keys = self.table.holdings().keys > 20_000;
+            self.has_many_keys = self.table.holdings().keys > CACHED_KEYS_MAX;
         }
         let ran = self.run_round(tick, scope);
         Box::pin(ready(ran.map(|()| Box::new(take(&mut self.sender.outputs)) as Batch)))

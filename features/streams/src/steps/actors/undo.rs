@@ -3,7 +3,7 @@
 //! Copying a state before each call would cost more than most handlers. So the stage logs the calls that succeed,
 //! and after a failure repeats those of that key on its last snapshot. Each checkpoint is a snapshot.
 //!
-//! Even that log costs a sixth of the speed. A stream with a journal therefore begins without it. At its first
+//! Even that log costs a tenth of the speed or more. A stream with a journal therefore begins without it. At its first
 //! failure it starts again from its checkpoint, and keeps the log from then on.
 //!
 //! - **UN-1** A state is its snapshot with all its logged calls applied.
