@@ -1,17 +1,22 @@
 """The parts of Ray Core beside tasks, actors and objects: listings, metrics, pools and jobs."""
 
+import io
 import os
 import sys
+import tempfile
 import urllib.request
 from collections import Counter
+from contextlib import redirect_stderr
 from unittest import mock
 
 import joblib
 import mobula.ray as ray
+from mobula._runtime.session import Session
 from mobula.ray.cluster_utils import Cluster
 from mobula.ray.experimental import internal_kv
 from mobula.ray.job_submission import JobStatus, JobSubmissionClient
 from mobula.ray.util import metrics, state
+from mobula.ray.util._pool_results import PoolActor
 from mobula.ray.util.joblib import register_ray
 from mobula.ray.util.multiprocessing import Pool, TimeoutError
 
@@ -41,6 +46,12 @@ class Utilities(TestCase):
             ValueError, "the fields are", state.list_nodes, filters=[("colour", "=", "red")]
         )
 
+    def test_metrics_without_a_node_are_reported_once(self):
+        with mock.patch.object(Session, "current", None), redirect_stderr(io.StringIO()) as printed:
+            metrics.Counter("early").inc()
+            metrics.Gauge("earlier").set(1)
+        self.assertEqual(printed.getvalue().count("metrics are dropped"), 1)
+
     def test_the_metrics_of_workers_are_on_the_page_of_their_node(self):
         requests = metrics.Counter("requests", tag_keys=("route",)).set_default_tags({"route": "/"})
         sizes = metrics.Histogram("size", boundaries=[1, 10])
@@ -64,6 +75,15 @@ class Utilities(TestCase):
             self.assertEqual(
                 (pool.map(script["add"], [1, 2]), pool.apply(script["add"], [3])), ([11, 12], 13)
             )
+
+    def test_a_pool_warns_once_of_an_assignment_to_a_global_that_it_forgets(self):
+        script = {"__name__": "__main__"}
+        exec("count = 0\ndef read(): return count\ndef bump():\n global count\n count += 1", script)
+        actor, printed = PoolActor(None, ()), io.StringIO()
+        for function, warnings in [(script["read"], 0), (tempfile.gettempdir, 0), *[(script["bump"], 1)] * 2]:
+            with mock.patch.object(tempfile, "tempdir", None), redirect_stderr(printed):
+                actor.run(function, [()])
+            self.assertEqual(printed.getvalue().count("the global `"), warnings)
 
     def test_a_pool_maps_in_processes_that_it_has_prepared(self):
         gate, seen = self.folder / "gate", []

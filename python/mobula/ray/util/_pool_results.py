@@ -6,6 +6,7 @@ its packed exception.
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections import deque
 from collections.abc import Iterator
@@ -17,6 +18,7 @@ from multiprocessing import TimeoutError
 from typing import Any, Callable
 
 from ..._runtime import raised
+from ..._runtime.notes import warn
 from ..._runtime.session import Session
 
 Callback = Callable[[Any], object]
@@ -24,7 +26,7 @@ Callback = Callable[[Any], object]
 
 class PoolActor:
     def __init__(self, initializer: Callable[..., object] | None, arguments: tuple[Any, ...]) -> None:
-        self.prepared = _globals_of(initializer)
+        self.prepared, self.has_warned = _globals_of(initializer), False
         if initializer is not None:
             initializer(*arguments)
 
@@ -32,13 +34,26 @@ class PoolActor:
         # Each function of a script arrives with globals of its own, which lack what the initializer has set.
         if (own := _globals_of(function)).get("__name__") == self.prepared.get("__name__"):
             own.update(self.prepared)
-        outcomes = []
+        before, outcomes = dict(own), []
         for arguments in calls:
             try:
                 outcomes.append((True, function(*arguments)))
             except Exception as error:
                 outcomes.append((False, raised.pack(error, "a pool")))
+        # The function of a module has that module's globals, which last.
+        if not self.has_warned and own is not getattr(
+            sys.modules.get(own.get("__name__", "")), "__dict__", None
+        ):
+            self._warn_of_assignment(before, own)
         return outcomes
+
+    def _warn_of_assignment(self, before: dict[str, Any], after: dict[str, Any]) -> None:
+        assigned = (name for name, it in after.items() if name not in before or before[name] is not it)
+        # Python itself adds `__warningregistry__`.
+        if name := next((it for it in assigned if not it.startswith("__")), None):
+            self.has_warned = True
+            remedy = "set it in the `initializer`, or move the function to a module"
+            warn(f"a `Pool` forgets the assignment to the global `{name}` after each chunk: {remedy}")
 
 
 class AsyncResult:

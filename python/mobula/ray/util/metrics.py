@@ -120,6 +120,8 @@ class Histogram(Metric):
 def _record(changes: list[Change]) -> None:
     """Before `init`, there is no node to take them. A failure must not disturb the program."""
     if (session := Session.current) is None:
+        if log_once("mobula.ray early metrics"):
+            note("metrics are dropped until the program has a node: call `ray.init` first")
         return
     series = [(f"ray_{name}", tags, operation, float(value)) for name, tags, operation, value in changes]
     request = features.send(session, "metrics", series)
