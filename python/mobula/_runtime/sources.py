@@ -26,6 +26,7 @@ from typing import Any, NamedTuple
 
 from .._imported import find_own, is_own, keep_text, own_specs, take_text
 from .frames import Buffer
+from .notes import warn
 from .session import Session
 
 
@@ -68,6 +69,8 @@ class Modules:
         self.generation = 0
         #: In the processes of a detached actor, the time at which it was started.
         self.kept_since: float | None = None
+        #: In a replica, the folder of the served file, until a module that its version lacks is reported.
+        self.served_folder: str | None = None
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
@@ -75,6 +78,8 @@ class Modules:
         self.has_imported = True
         if self.kept_since is not None and name not in (self.adopted or ()):
             _warn_if_newer(name, path, self.kept_since)
+        if self.served_folder is not None and name not in (self.adopted or ()):
+            self._warn_if_in(self.served_folder, name, path)
         if not self.adopted:
             return None
         source, found = self.adopted.get(name), None
@@ -88,6 +93,12 @@ class Modules:
         self.loaded[name] = source
         origin = (found and found.origin) or source.path
         return spec_from_file_location(name, origin, loader=_Loader(name, origin, source.text))
+
+    def _warn_if_in(self, folder: str, name: str, path: Sequence[str] | None) -> None:
+        if (file := find_own(name, path)) and file.startswith(os.path.join(folder, *name.split("."))):
+            self.served_folder = None
+            harm = "so an edit reaches only the replicas that start later"
+            warn(f"{file} is no part of this version, {harm}: name `{name}` in an `import` statement")
 
 
 class _Loader(SourceFileLoader):

@@ -68,6 +68,7 @@ class ClassFile(NamedTuple):
         """Imports the file, and returns what the name stands for."""
         if self.modules:
             sources.adopt({**(sources.modules.adopted or {}), **self.modules}, may_unload=True)
+        sources.modules.served_folder = None if self.modules is None else self.folder
         found: Any = load(self.source, self.text)
         for name in self.name.split("."):
             if not hasattr(found, name):

@@ -176,6 +176,21 @@ class Versions(TestCase):
         self.assertEqual(served.ask("/term", 1).json[0], 2)
         paths = served.ask("/openapi.json").json["paths"]
         self.assertEqual((list(paths), paths["/term"]["post"]["requestBody"]["required"]), (["/term"], True))
+        self.assertNotIn("no part of", served.log)
+
+    def test_a_module_with_a_computed_name_is_reported_once(self):
+        source = """
+            import importlib
+
+            class App:
+                def rate(self, country: str):
+                    return importlib.import_module(f"tax_{country}").RATE
+        """
+        files = {"app.py": source, "tax_de.py": "RATE = 19", "tax_fr.py": "RATE = 20"}
+        served = Served(self.addCleanup, "serve", "app.py:App", files=files)
+        self.assertEqual([served.ask("/rate", it).json for it in ("de", "fr")], [19, 20])
+        served.await_log("tax_de.py is no part of this version")
+        self.assertNotIn("tax_fr", served.log)
 
 
 class Starts(TestCase):
