@@ -115,6 +115,9 @@ class Storage:
         kept = [it.code for it in records if it.code and (it.is_finished or it.saved_steps)]
         # Each version of Python has its own bytecode.
         comparable = [it for it in kept if it.get("python") == self.code["python"]]
+        if count := len(kept) - len(comparable):
+            what = f"{count} of the trials in {self.place.name} ran under another version of Python"
+            note(f"{what}, so their code is not compared: use another folder if you have changed it")
         for part in ("objective", "space"):
             if count := sum(it.get(part) != self.code[part] for it in comparable):
                 what = f"the code of the {part} has changed since {count} of the trials in {self.place.name}"

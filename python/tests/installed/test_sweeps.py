@@ -7,6 +7,7 @@ import sys
 import zipfile
 from contextlib import closing, redirect_stderr
 from dataclasses import make_dataclass
+from unittest import mock
 
 import mobula
 import numpy as np
@@ -223,6 +224,8 @@ class Sweeps(WithNode):
         self.assertIn("values or modules that the objective uses", notes_of(source, "second"))
         self.assertIn("the objective has changed", notes_of(source.replace("+ 1", "- 1"), "first"))
         self.assertIn("the space has changed", notes_of(source.replace("2", "3"), "first"))
+        with mock.patch("sys.implementation.cache_tag", "cpython-30"):
+            self.assertIn("ran under another version of Python", notes_of(source, "first"))
 
     def test_trials_that_were_stored_without_bounds_must_lie_within_the_new_ones(self):
         def sweep(low, high):
