@@ -21,7 +21,7 @@ use crate::transfer::Encoded;
 /// through the object store; there, the first access blocks until the rows have arrived.
 ///
 /// # Errors
-/// All methods fail if the batch was made from an error, or if its rows cannot be fetched. Those that
+/// All methods fail if the batch was made from an error, or if its rows cannot be fetched. The methods that
 /// take the name of a column also fail if it is missing or has another type, and name the column.
 ///
 /// # Examples

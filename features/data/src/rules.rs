@@ -1,9 +1,9 @@
-//! The rules by which a job reads and writes. A folder keeps those with which it was begun, so that its
+//! The rules by which a job reads and writes. A folder keeps the rules with which it was begun, so that its
 //! parts fit together.
 
 use serde::{Deserialize, Serialize};
 
-/// The `format` of a plan. Each has the rules of the one before, except as it says.
+/// The `format` of a plan. Each has the rules of the format before, except as it says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Rules(u32);

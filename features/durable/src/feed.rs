@@ -51,7 +51,7 @@ pub enum FeedError {
         /// The cause, such as the fault of the handler.
         fault: String,
     },
-    /// The database has lost earlier batches, as after a failover. Nothing of this one was sent.
+    /// The database has lost earlier batches, as after a failover. Nothing of this batch was sent.
     #[error("the journal has lost items: read the source again from offset {position}")]
     Rewound {
         /// The new [position](Feed::position).
@@ -150,7 +150,7 @@ impl<E: Entity> Feed<E> {
         Ok((by_key, next))
     }
 
-    /// Sends one chunk at a time, so that an entity never sees an offset before an earlier one.
+    /// Sends one chunk at a time, so that an entity never sees an offset before an earlier offset.
     async fn send_to(&self, key: String, items: Items) -> Result<(), FeedError> {
         let entity = self.node.upgrade().map(|node| EntityRef::<E>::new(&node, &key).inputs);
         let entity = entity.ok_or(CallError::Rejected(Why::Stopped))?;

@@ -124,7 +124,7 @@ pub struct StepReport {
     pub output: Option<Value>,
     /// Its latest error, unless it has succeeded.
     pub error: Option<String>,
-    /// For a wait for several things, the position of the one that has ended it, from 1.
+    /// For a wait for several things, the position of the thing that has ended it, from 1.
     pub chosen: Option<u32>,
     /// Its arguments as text, if it has been in doubt.
     pub arguments: Option<String>,

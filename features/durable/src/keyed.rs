@@ -91,7 +91,7 @@ pub(crate) async fn doubt_erased(keyed: &Journals) {
     }
 }
 
-/// Finds the keys that a node has left awake although it was dead to this one already. It looks a while after the
+/// Finds the keys that a node has left awake although it was dead to this node already. It looks a while after the
 /// journal has changed, so an idle cluster sends no queries.
 pub(crate) async fn find_stranded(keyed: Arc<Journals>, mut changes: Changes) {
     loop {

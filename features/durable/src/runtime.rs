@@ -59,7 +59,7 @@ pub(crate) fn label(kind: &str) -> String {
     format!("durable:{kind}")
 }
 
-/// A host that has only just ended is still listed, and its requests wait for the next one.
+/// A host that has only just ended is still listed, and its requests wait for the next host.
 pub(crate) fn is_hosted(node: &Node, kind: &str) -> bool {
     let label = label(kind);
     node.members().iter().any(|member| may_host(node, member, &label))

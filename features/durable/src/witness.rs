@@ -72,7 +72,7 @@ impl Witness {
         witness.update().await.map(|()| witness)
     }
 
-    /// The file is not synced: one that a power failure leaves behind is merely less strict.
+    /// The file is not synced: a version that a power failure leaves behind is merely less strict.
     pub(crate) async fn update(&self) -> Result<()> {
         let Some(file) = &self.file else { return self.journal.advance(0).await.map(drop) };
         let reached = self.journal.advance(Clock::System.now()).await?;

@@ -3,8 +3,8 @@
 //! All of it follows from the entry of a key, so a new owner knows it as soon as it has the shard.
 //!
 //! Invariants:
-//! - **KG-1** A key whose actor has ended, other than by sleeping or stopping, is started again. One with a reminder
-//!   is started when that is due.
+//! - **KG-1** A key whose actor has ended, other than by sleeping or stopping, is started again. A key with a
+//!   reminder is started when that is due.
 //! - **KG-2** Only a key that sleeps and has no reminder expires.
 
 use std::collections::BTreeSet;
@@ -71,7 +71,7 @@ impl Agenda {
         self.alarm.send_if_modified(|alarm| due < std::mem::replace(alarm, due.min(*alarm)));
     }
 
-    /// If no item is due, this sets the alarm for the first one.
+    /// If no item is due, this sets the alarm for the first item.
     fn pop_due(&mut self, now: Millis) -> Option<String> {
         let (due, _) = self.items.first()?;
         if *due > now {

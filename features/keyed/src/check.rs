@@ -43,7 +43,7 @@ pub(crate) fn describe(
         program.state(&[KIND_PREFIX, kind].concat(), "journal");
     }
     // A program of 0.5.0 reads no such fact, but fails the check if it lacks a stored type. So a running node
-    // has this one after the switch, and a new program always has it.
+    // has this type after the switch, and a new program always has it.
     if has_switched || program.search_deadline().is_none() {
         program.stored::<()>(&format!("keyed {kind} in the journal"));
     }
@@ -63,8 +63,8 @@ pub fn refusals(running: &Description, in_journal: &[String]) -> Vec<Finding> {
 }
 
 impl<A: Kind> Shards<A> {
-    /// Leaves out the checkpoints of actors that are awake, since those take another when they move. It blocks while it
-    /// reads the journal.
+    /// Leaves out the checkpoints of actors that are awake, since such actors take another checkpoint when they move.
+    /// It blocks while it reads the journal.
     pub(crate) fn describe_stored(&self, subject: &str, program: &mut Description) {
         let Some(deadline) = program.search_deadline() else { return };
         let owned = || {

@@ -23,8 +23,8 @@ use crate::subscriptions::Subscribers;
 /// Deletes the checkpoint of a key, and returns whether it had one. Its subscriptions and reminders end, and the next
 /// message starts a new actor.
 ///
-/// An actor that runs deletes its own state with `ctx.stop()`. But reminders can keep it awake for ever, so one that
-/// has any is ended once no message waits for it.
+/// An actor that runs deletes its own state with `ctx.stop()`. But reminders can keep it awake for ever, so an actor
+/// that has any is ended once no message waits for it.
 ///
 /// # Errors
 /// Returns [`CallError::Rejected`] if the actor runs and has no reminder or stays busy, if this node lacks the right `checkpoint`, or

@@ -1,7 +1,7 @@
 //! Hands the keys of a shard to its next owner, each at its own pace.
 //!
 //! A shard moves at once. The keys whose actors are still busy are *leaving* on the previous owner, and
-//! *awaited* on the next one, which serves all other keys meanwhile.
+//! *awaited* on the next owner, which serves all other keys meanwhile.
 //!
 //! An actor that cannot leave yet *stays*. The owner then passes the messages for its key back to it.
 //!
@@ -183,7 +183,7 @@ impl<A: Kind> Shards<A> {
             self.replicas.changed.notify_one();
             self.replicas.taken.notify_one();
         } else {
-            // A shard that this node has let go itself may yet be claimed by one that awaits the key.
+            // A shard that this node has let go itself may yet be claimed by a node that awaits the key.
             let is_final = !held.released;
             drop(replica);
             reply.send(is_final.then_some(false));
@@ -218,7 +218,7 @@ impl<A: Kind> Shards<A> {
     /// there.
     pub(crate) async fn wait_for_key(&self, inbox: &Inbox<A::Msg>) {
         let staying = self.replicas.get(inbox.shard).serving().and_then(|held| {
-            // If the key is leaving two hosts, the second one holds messages that are older than those
+            // If the key is leaving two hosts, the second host holds messages that are older than those
             // here. These must not overtake them (KH-2).
             let hosts = held.awaited.get(&inbox.hash).filter(|hosts| hosts.len() == 1)?;
             hosts.iter().find_map(|(host, stays)| stays.then_some(*host))

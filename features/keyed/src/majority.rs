@@ -106,7 +106,7 @@ impl<A: Kind> Shards<A> {
         has_majority
     }
 
-    /// Sends each copy to the two hosts that should have it once this one has left. They cannot take the shards over
+    /// Sends each copy to the two hosts that should have it once this host has left. They cannot take the shards over
     /// without a majority (KJ-2). Returns whether another attempt is needless.
     pub(crate) async fn pass_copies(&self) -> bool {
         let (view, node) = (self.directory.view(), self.directory.node());

@@ -64,8 +64,8 @@ impl KeyedOptions {
     }
 
     /// Chooses what a host does that has just started or has lost others, and reaches no
-    /// [majority](mobula_node::Node::majority). By default it serves all keys, and starts from nothing those of which
-    /// it has no copy. With [`OnPartition::Wait`] it serves none, rejects their calls, and is not ready.
+    /// [majority](mobula_node::Node::majority). By default it serves all keys, and starts from nothing the keys of
+    /// which it has no copy. With [`OnPartition::Wait`] it serves none, rejects their calls, and is not ready.
     pub const fn on_partition(self, on_partition: OnPartition) -> Self {
         Self { on_partition, ..self }
     }

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - **KM-1** A reminder is set, cancelled and used up together with the checkpoint of the message that has done so.
 //!   Its effect on the state therefore counts once, whatever crashes or moves.
-//! - **KM-2** A reminder that fails pauses alone. One that outlasts its period leaves half of the time to waiting
-//!   messages.
+//! - **KM-2** A reminder that fails pauses alone. A reminder that outlasts its period leaves half of the time to
+//!   waiting messages.
 
 use std::error::Error;
 use std::fmt;
@@ -56,15 +56,16 @@ use crate::protocol::{Millis, Reminder, millis, now};
 /// # }
 /// ```
 pub trait KeyedContext<M> {
-    /// Delivers `message` after `delay`, ahead of the waiting ones. It replaces a reminder of the same name. While the
-    /// actor starts, that one keeps its time, since a key which is woken for a reminder would otherwise put it off.
+    /// Delivers `message` after `delay`, ahead of the waiting messages. It replaces a reminder of the same name. While
+    /// the actor starts, the existing reminder keeps its time, since a key which is woken for a reminder would
+    /// otherwise put it off.
     ///
     /// # Errors
     /// Fails if the actor is not keyed, if the message cannot be serialised, or if the key has too many reminders.
     fn remind(&mut self, name: &str, delay: Duration, message: M) -> Result<(), ReminderError>;
 
     /// Like [`remind`](Self::remind), every `period` (at least 1 ms), and the first time after one period. If several
-    /// periods have passed, the message comes once, and later ones keep the rhythm.
+    /// periods have passed, the message comes once, and later messages keep the rhythm.
     ///
     /// # Errors
     /// As for [`remind`](Self::remind).

@@ -310,7 +310,7 @@ impl<A: Kind> KeyRun<'_, A> {
                 continue;
             }
             self.keeper.deliver_reminders(&self.runner.engine, &self.actor);
-            // Reminders overtake the mailbox, so the next one waits until the actor is through with these.
+            // Reminders overtake the mailbox, so the next reminder waits until the actor is through with these.
             if self.activity().await.is_none() {
                 std::future::pending().await
             }

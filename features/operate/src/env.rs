@@ -26,7 +26,8 @@ use crate::{Dashboard, Recorder, pod};
 /// How long a start waits for the other nodes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
-/// After this many failed attempts, a launcher stops waiting. The first ones may only have come before what they need.
+/// After this many failed attempts, a launcher stops waiting. The first attempts may only have come before what they
+/// need.
 const FAILED_ATTEMPTS_MAX: u32 = 3;
 const LOG_DEFAULT: &str = "info,mobula::http::access=off";
 

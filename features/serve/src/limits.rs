@@ -1,4 +1,4 @@
-//! The limits and defaults of services. Those of connections are in [`Limits`](crate::Limits).
+//! The limits and defaults of services. The limits of connections are in [`Limits`](crate::Limits).
 
 use std::time::Duration;
 

@@ -148,7 +148,7 @@ impl<M: Protocol> Service<M> {
     }
 
     /// Replaces the replicas one by one, and returns when the last old one has ended. Without room for
-    /// one extra replica, each old one ends before its replacement starts.
+    /// one extra replica, each old replica ends before its replacement starts.
     ///
     /// # Errors
     /// Returns [`ServiceError::Start`] after three failed starts. The old version stays, and

@@ -99,7 +99,7 @@ impl Snapshot {
         }
     }
 
-    /// Returns the age of the youngest node that declares it, if those have different releases.
+    /// Returns the age of the youngest node that declares it, if the declaring nodes have different releases.
     pub(crate) fn rollout_pause(&self, now: SystemTime) -> Option<Duration> {
         let (youngest, release) = self.declared.iter().max_by_key(|(node, _)| node.boot)?;
         let age = now

@@ -160,7 +160,7 @@ impl<A: StreamActor> StreamContext<A> {
         self.orders.push(Order::WakeAt(time.max(self.time.saturating_add(1))));
     }
 
-    /// Removes the timer for a time, if there is one. A late event cannot remove one that an open window needs.
+    /// Removes the timer for a time, if there is one. A late event cannot remove a timer that an open window needs.
     pub fn cancel_wake(&mut self, time: Millis) {
         self.orders.push(Order::CancelWake(time));
     }

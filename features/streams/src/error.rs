@@ -46,7 +46,7 @@ pub struct TryAgain(String);
 const TRY_AGAIN: &str = "the stream has to try again: ";
 
 impl TryAgain {
-    /// Creates one with the reason that the status shows.
+    /// Creates the error with the reason that the status shows.
     pub fn new(reason: impl std::fmt::Display) -> Self {
         Self(reason.to_string())
     }
@@ -83,7 +83,7 @@ pub(crate) enum Repair {
     SkipEvent(Stamp),
     /// Tolerates all bad records up to this round.
     SkipBadRecords(u64),
-    /// Numbers the next rounds after this one, which a sink already has.
+    /// Numbers the next rounds after this round, which a sink already has.
     ContinueAfter(u64),
     /// Forgets the rounds since the checkpoint, whose input has changed.
     ForgetRounds,

@@ -37,7 +37,7 @@ pub(crate) struct Graph {
     /// For each sink of results, the number of stages before it and whether it only appends.
     pub(crate) writes: Vec<(usize, bool)>,
     pub(crate) retractions: Retractions,
-    /// The columns of each stage that has named ones.
+    /// The columns of each stage that has named columns.
     pub(crate) columns: BTreeMap<usize, Columns>,
     /// The field by which each top list ranks, if that is known.
     pub(crate) scores: BTreeMap<usize, String>,

@@ -3,7 +3,8 @@
 //! - A [`Source`] reads Kafka, JetStream or files, and a [`Sink`] takes the results.
 //! - [Windows](Stream::group_by), [joins](Stream::join) and [lookups](Stream::lookup) are declared, and the
 //!   stream keeps their state.
-//! - A [`StreamActor`] is the state of one key, with timers in event time, for what those cannot say.
+//! - A [`StreamActor`] is the state of one key, with timers in event time, for what these declared stages
+//!   cannot say.
 //! - A [`Stream`] chains them. [`Stream::run`] runs it over history, and [`Streams`] keeps it running on a
 //!   cluster.
 //!

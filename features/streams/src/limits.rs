@@ -49,7 +49,8 @@ pub const FOLLOWED_RESULTS_MAX: usize = 65_536;
 pub const WINDOW_LENGTH_MAX: Millis = 36_525 * DAY;
 /// The number of steps that a hopping window may be long.
 pub const HOPS_MAX: Millis = 10_080;
-/// The number of pairs that a worker's share of a join makes in a round before further ones count against `memory`.
+/// The number of pairs that a worker's share of a join makes in a round before further pairs count against
+/// `memory`.
 pub(crate) const UNCOUNTED_PAIRS_MAX: usize = 65_536;
 /// The number of fields of the other side for which a join or a lookup notices a changing name.
 #[cfg(feature = "python")]

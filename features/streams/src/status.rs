@@ -26,7 +26,7 @@ pub struct StreamStatus {
     pub late: u64,
     /// The number of records and events that were set aside as bad.
     pub bad: u64,
-    /// The latest 100 of those, with texts cut to 300 characters.
+    /// The latest 100 of the bad records and events, with texts cut to 300 characters.
     pub latest_bad: Vec<SetAside>,
     /// The event time up to which all results have been delivered, or written to a file that is still open.
     pub watermark: Option<Millis>,
@@ -42,7 +42,8 @@ pub struct StreamStatus {
     #[serde(default, with = "only_in_text")]
     pub left_out: u64,
     /// What may make the results differ from what was meant, with the remedy. These are the latest 20 since this
-    /// node has begun to coordinate the stream. Those about events and timers end with how often that has happened.
+    /// node has begun to coordinate the stream. Warnings about events and timers end with how often that has
+    /// happened.
     #[serde(default, with = "only_in_text")]
     pub warnings: Vec<String>,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub const RETRIES_DEFAULT: u32 = 3;
 /// A task that was killed for its memory gets at most this many times its demand.
 pub const MEMORY_GROWTH_MAX: u64 = 4;
-/// The most unfinished placed tasks of one node. Further ones are refused.
+/// The most unfinished placed tasks of one node. Further tasks are refused.
 pub const UNFINISHED_MAX: usize = 2_000_000;
 /// The most tasks that one lease has at a time. Only short tasks are sent ahead.
 pub const PIPELINE_MAX: usize = 128;
@@ -26,7 +26,7 @@ pub const LOCALITY_BYTES_MIN: u64 = 1 << 20;
 pub const READ_TIMEOUT: Duration = Duration::from_secs(600);
 /// The default number of unfinished tasks of a [`Map`](crate::Map).
 pub const WINDOW_DEFAULT: usize = 256;
-/// The most task names with statistics of their own. Further ones are counted together.
+/// The most task names with statistics of their own. Further names are counted together.
 pub const NAMES_MAX: usize = 1_024;
 /// How long a cancelled Python task may take to end before its process is killed.
 pub const CANCEL_GRACE: Duration = Duration::from_secs(5);
@@ -34,14 +34,14 @@ pub const CANCEL_GRACE: Duration = Duration::from_secs(5);
 pub const EXIT_GRACE: Duration = Duration::from_secs(3);
 /// The most failures of tasks that a node keeps for the dashboard.
 pub const FAILURES_MAX: usize = 100;
-/// The most of those with the same name.
+/// The most failures with the same name that a node keeps.
 pub const FAILURES_PER_NAME_MAX: usize = 5;
 /// The most ended bars that a node keeps for the timeline of the dashboard.
 pub const TIMELINE_BARS_MAX: usize = 200;
 /// An unused Python worker ends after this time.
 pub const WORKER_IDLE: Duration = Duration::from_secs(60);
 /// The most unanswered calls of one handle to a Python actor, unless its concurrency is higher.
-/// Further ones wait.
+/// Further calls wait.
 pub const ACTOR_CALLS_MAX: usize = 1_024;
 /// A call of `mobula.ray` that has met a crash waits this long to learn that its actor has ended for good.
 pub const ACTOR_END_WAIT: Duration = Duration::from_secs(1);

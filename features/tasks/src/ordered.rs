@@ -1,4 +1,4 @@
-//! Calls that keep their order. Those that wait for credit at the same time would lose it.
+//! Calls that keep their order. Calls that wait for credit at the same time would lose it.
 
 use std::future::poll_fn;
 use std::pin::Pin;

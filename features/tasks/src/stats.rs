@@ -26,13 +26,13 @@ pub struct TaskStatus {
     pub waiting_for_arguments: u64,
     /// Tasks that wait for free capacity, or for their actor.
     pub waiting_for_room: u64,
-    /// What those lack, according to the latest placement; empty if none waits.
+    /// What the tasks that wait for room lack, according to the latest placement; empty if none waits.
     pub missing: String,
     /// Tasks that were handed to a node or thread.
     pub running: u64,
     /// Tasks with a result.
     pub done: u64,
-    /// Tasks with an error. Cancelled ones are not counted.
+    /// Tasks with an error. Cancelled tasks are not counted.
     pub failed: u64,
     /// Attempts that were repeated after the loss of a process, a node or a result.
     pub retried: u64,

@@ -112,7 +112,7 @@ impl Repository {
         Ok(Self { name, revision: revision.unwrap_or_else(|| "main".into()), folder, _lock: lock })
     }
 
-    /// An empty file records that the repository lacks one that is not required.
+    /// An empty file records that the repository lacks a file that is not required.
     async fn fetch(&self, file: &str, is_required: bool) -> Result<(), Fault> {
         let path = self.folder.join(file);
         if path.exists() || (is_offline() && !is_required) {
@@ -208,7 +208,7 @@ fn cache(relative: &str) -> Result<PathBuf, Fault> {
     folder.ok_or_else(|| Fault::new("set HF_HOME to a folder for models"))
 }
 
-/// That of the environment, or the one that `hf auth login` has stored.
+/// The token of the environment, or the one that `hf auth login` has stored.
 fn token() -> Option<String> {
     let home = || {
         env::var_os("HF_HOME")

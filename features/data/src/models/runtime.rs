@@ -35,7 +35,7 @@ pub(super) fn environment() -> Result<Environment, Fault> {
     Ok(shared.insert(builder.with_telemetry(false).build()?).clone())
 }
 
-/// A GPU that placement has assigned must work. Without a demand, the first one is tried.
+/// A GPU that placement has assigned must work. Without a demand, the first GPU is tried.
 pub(super) fn session(
     environment: &Environment,
     weights: &Path,

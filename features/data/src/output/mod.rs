@@ -191,7 +191,8 @@ impl Output {
         }
     }
 
-    /// Removes the steps of earlier runs, and notes that those that follow are to replace the output (JR-4).
+    /// Removes the steps of earlier runs, and notes that the steps that follow are to replace the output
+    /// (JR-4).
     pub(crate) fn begin_replacing(&self, job: &Identity) -> Result<()> {
         self.remove_steps()?;
         self.write(&self.replacement_name(job)?, &[])

@@ -38,7 +38,7 @@ struct Categories {
     numbers: HashMap<String, u32>,
     /// The content of the dictionary page.
     dictionary: Vec<u8>,
-    /// Those of the current row group.
+    /// The keys of the current row group.
     keys: Vec<Option<u32>>,
 }
 

@@ -51,7 +51,7 @@ pub(crate) struct Plan {
     /// The pieces before it belong to earlier rounds.
     #[serde(default)]
     pub(crate) first_piece: usize,
-    /// If this round tries bad rows again: for each of its pieces, the earlier one that has them.
+    /// If this round tries bad rows again: for each of its pieces, the earlier piece that has them.
     #[serde(default)]
     pub(crate) retried: Vec<usize>,
 }

@@ -89,7 +89,7 @@ impl Job {
         self.require(is_csv, "`keep_formulas` must follow `write_csv`")
     }
 
-    /// Adds the input files that the folder has not had yet. Those that are done may be gone, but must not have
+    /// Adds the input files that the folder has not had yet. The files that are done may be gone, but must not have
     /// changed.
     pub fn append(mut self) -> Self {
         self.target.appends = true;
@@ -100,7 +100,7 @@ impl Job {
         )
     }
 
-    /// Tries the bad rows of the folder once more, each from the stage that has failed on it. Those that pass
+    /// Tries the bad rows of the folder once more, each from the stage that has failed on it. The rows that pass
     /// go to further parts. If the code was corrected, add [`mix_versions`](Self::mix_versions).
     pub fn retry_bad(mut self) -> Self {
         self.target.retries_bad = true;
@@ -114,7 +114,7 @@ impl Job {
     }
 
     /// Continues although a stage has another [version](Pipeline::version) or model. The finished pieces
-    /// keep the rows of the earlier one.
+    /// keep the rows of the earlier version or model.
     pub fn mix_versions(self) -> Self {
         self.with(Earlier::MixVersions)
     }

@@ -115,7 +115,7 @@ impl RowStream {
         std::mem::take(&mut self.bad_rows)
     }
 
-    /// Takes the notes since the last call. Those that name the files that are left out, and what was
+    /// Takes the notes since the last call. The notes that name the files that are left out, and what was
     /// guessed about the input, arrive before the first batch.
     pub fn take_notes(&mut self) -> Vec<String> {
         std::mem::take(&mut self.notes)

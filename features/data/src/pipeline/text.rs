@@ -49,7 +49,7 @@ impl Pipeline {
         self.text_option("skip_lines", |it| it.table.skip_lines = lines)
     }
 
-    /// Sets the mark before the fraction of a number, `.` or `,`. The other one may group thousands.
+    /// Sets the mark before the fraction of a number, `.` or `,`. The other mark may group thousands.
     pub fn decimal(self, mark: char) -> Self {
         self.csv_option("decimal", |it| it.table.has_decimal_comma = Some(mark == ','))
             .require(matches!(mark, '.' | ','), "`decimal` must be a point or a comma")
@@ -63,8 +63,9 @@ impl Pipeline {
         })
     }
 
-    /// States whether the spaces around a cell are dropped, as in a file with `, ` between its cells. Those inside
-    /// of quotes stay. By default text keeps its spaces, and the report has a note if a file seems to be such.
+    /// States whether the spaces around a cell are dropped, as in a file with `, ` between its cells. Spaces
+    /// inside of quotes stay. By default text keeps its spaces, and the report has a note if a file seems to be
+    /// such.
     pub fn trim(self, trims: bool) -> Self {
         self.csv_option("trim", |it| (it.table.trim, it.states_trim) = (trims, true))
     }

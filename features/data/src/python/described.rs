@@ -257,7 +257,7 @@ impl PythonStage {
     }
 }
 
-/// Prefers the DataFusion of Python, so that a script gets the same one with every build of this program.
+/// Prefers the DataFusion of Python, so that a script gets the same engine with every build of this program.
 fn query_engine(node: &Node, interpreter: Option<PathBuf>) -> Result<Arc<dyn Engine>, Fault> {
     let Some(interpreter) = interpreter else {
         #[cfg(feature = "sql")]

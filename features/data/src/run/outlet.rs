@@ -42,7 +42,7 @@ pub(super) struct Outlet<'a> {
     batch_rows: Option<usize>,
     pending: Vec<RecordBatch>,
     metadata: Metadata,
-    /// That of the last batch. A later one is at least as wide, even if it was computed earlier.
+    /// The schema of the last batch. A later batch is at least as wide, even if it was computed earlier.
     schema: Option<SchemaRef>,
 }
 

@@ -51,7 +51,7 @@ impl Pieces<'_> {
         self.run.run(&|| self.work(&queue).or_else(|error| self.unless_overtaken(error)), observer)
     }
 
-    /// A run that finishes the job removes the drafts of slower ones, which then have nothing left to do.
+    /// A run that finishes the job removes the drafts of slower runs, which then have nothing left to do.
     /// Their workers must not fail, because the first failure stops the whole run.
     fn unless_overtaken(&self, error: DataError) -> Result<()> {
         let concerns_a_file = matches!(error, DataError::Input { .. } | DataError::Output { .. });

@@ -42,7 +42,7 @@ impl Probed {
         Self { schemas: vec![source.clone()], output: source, is_unknown: false }
     }
 
-    /// Those of the input and of the stages, with that of the output last.
+    /// The schemas of the input and of the stages, with that of the output last.
     pub(super) fn all(&self) -> Vec<SchemaRef> {
         [&self.schemas[..], std::slice::from_ref(&self.output)].concat()
     }

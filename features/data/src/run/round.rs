@@ -86,7 +86,7 @@ pub(super) struct Findings {
 /// An input whose rows can be read.
 struct Loaded {
     source: Arc<dyn Source>,
-    /// The bad rows of its steps, and those in the tables of its query.
+    /// The bad rows of its steps, and the bad rows in the tables of its query.
     skipped: Vec<BadRow>,
     derived: Option<Probed>,
 }
@@ -162,7 +162,7 @@ impl<'a> Rounds<'a> {
         let first_plan = if overwrites { None } else { output.plan(0)? };
         let rules = first_plan.map_or(Rules::LATEST, |plan| plan.rules);
         let options = self.read_options(past, rules, only_files);
-        // The columns of an input with steps are known only when those have run.
+        // The columns of an input with steps are known only when the steps have run.
         let has_steps = definition.input.has_steps();
         let opened = (!has_steps).then(|| self.open(&definition.input, &options)).transpose()?;
         let recipe;

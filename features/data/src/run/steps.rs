@@ -4,7 +4,7 @@
 //!   crash, nodes share it, and its own plan guards it against changed input and code.
 //! - **JT-2** A step ends, and gives its actors back, before the next one starts.
 //! - **JT-3** Once the plan of the job itself is stored, no step runs again. Its rows could differ from
-//!   those of which the finished pieces were made.
+//!   the rows of which the finished pieces were made.
 
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ pub(super) struct Steps<'a> {
     output: &'a Output,
     earlier: Earlier,
     site: &'a Site,
-    /// The bad rows of those that have run.
+    /// The bad rows of the steps that have run.
     pub(super) skipped: Vec<BadRow>,
     pub(super) memory_peak_bytes: u64,
 }
@@ -120,7 +120,8 @@ impl<'a> Steps<'a> {
 }
 
 impl Definition {
-    /// This step with the settings of the pipeline that needs it, except for those that it states itself.
+    /// This step with the settings of the pipeline that needs it, except for the settings that it states
+    /// itself.
     pub(super) fn within(&self, outer: &Self) -> Self {
         let stating = if self.states_bad_share { self } else { outer };
         Self {
@@ -144,7 +145,7 @@ impl Definition {
         }
     }
 
-    /// If no row may be bad, the first one is the error.
+    /// If no row may be bad, the first bad row is the error.
     pub(super) fn as_reading_error(&self, error: DataError) -> DataError {
         match error {
             DataError::BadRows { mut causes, .. }

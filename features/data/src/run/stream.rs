@@ -1,6 +1,6 @@
 //! Runs a pipeline without a folder, and hands its rows to a program in their order.
 //!
-//! The workers take consecutive pieces. The one whose turn it is delivers its rows at once, and the others
+//! The workers take consecutive pieces. The worker whose turn it is delivers its rows at once, and the others
 //! keep theirs until it is their turn. A worker whose buffer is full waits for its turn.
 //!
 //! - **JS-1** The rows arrive in the order of the input, however many workers there are.
@@ -65,7 +65,7 @@ pub(crate) fn schema(definition: Definition, node: &Node) -> BoxFuture<'static, 
             let stages = site.start(&definition)?;
             return Ok(probe::sample(&stages, &*loaded.source, Sampling::Thorough)?.output);
         }
-        // Only the columns of the steps count, so those do not run either.
+        // Only the columns of the steps count, so the steps do not run either.
         let input = definition.input.with_steps_replaced(&mut |_, step| {
             let columns = site.control.block_on(schema(step.within(&definition), &site.node))??;
             Ok(Origin::Batches(vec![RecordBatch::new_empty(columns).into()]))

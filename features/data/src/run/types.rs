@@ -74,7 +74,7 @@ impl Types {
         self.steps.iter().flat_map(|step| Vec::from_iter(step.lock().categories.notes())).collect()
     }
 
-    /// Converts the output of a stage to its types, and widens those if it has to. Otherwise says why the
+    /// Converts the output of a stage to its types, and widens the types if it has to. Otherwise says why the
     /// rows do not fit.
     pub(super) fn fit(&self, stage: usize, rows: &RecordBatch) -> Result<RecordBatch, String> {
         let long: Vec<_> = long_columns(rows).collect();
@@ -137,7 +137,8 @@ fn has_narrow_keys(schema: &Schema) -> bool {
     schema.fields().iter().any(|field| wide_keys(field).is_some())
 }
 
-/// pandas numbers the categories of a batch with as few bits as it can, which those of all would exceed.
+/// pandas numbers the categories of a batch with as few bits as it can, which the categories of all batches
+/// would exceed.
 fn with_wide_keys(schema: &Schema) -> SchemaRef {
     let fields =
         schema.fields().iter().map(|field| wide_keys(field).unwrap_or_else(|| field.clone()));

@@ -59,9 +59,9 @@ pub(crate) struct ReadOptions {
     pub(crate) excluded: Option<PathBuf>,
     /// The source may end after so many rows. With none at all, only its columns count.
     pub(crate) rows_wanted: Option<u64>,
-    /// The files to take of those that the pattern names.
+    /// The files to take of all files that the pattern names.
     pub(crate) only_files: Option<BTreeSet<String>>,
-    /// The types that earlier files of the same job had. Those of text are at least as wide.
+    /// The types that earlier files of the same job had. The types of text files are at least as wide.
     pub(crate) earlier_types: BTreeMap<String, DataType>,
 }
 
@@ -102,7 +102,7 @@ impl Input {
             || self.origin.tables().iter().any(|(_, table)| table.has_steps())
     }
 
-    /// `replace` gets each step with its number, from 1. The steps within a step are left to that one.
+    /// `replace` gets each step with its number, from 1. The steps within a step are left to that step.
     pub(crate) fn with_steps_replaced(
         &self,
         replace: &mut dyn FnMut(usize, &Definition) -> Result<Origin>,

@@ -20,7 +20,7 @@ use crate::output::{BAD, is_marker};
 use crate::rules::Rules;
 use crate::storage::{self, Entry, OpenFile, Storage};
 
-/// At least one file. Those of one pattern are in the order of their paths.
+/// At least one file. The files of one pattern are in the order of their paths.
 pub(super) struct Listing {
     pub(super) format: Format,
     pub(super) storage: Arc<dyn Storage>,
@@ -171,7 +171,7 @@ impl Listing {
         Ok(Some(widest))
     }
 
-    /// Refuses a file that two patterns match, and forgets that one has left out what another reads.
+    /// Refuses a file that two patterns match, and forgets that one pattern has left out what another reads.
     fn settle_overlaps(&mut self, settings: &storage::Settings) -> Result<()> {
         let mut places = BTreeSet::new();
         if let Some(twice) =

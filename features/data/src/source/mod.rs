@@ -147,7 +147,7 @@ impl Outline {
         format!("{name} ({}, files {:.8})", self.description, digest_of(&parts))
     }
 
-    /// Those of its columns that are wanted. If that is none, the first one keeps the number of rows.
+    /// Its columns that are wanted. If that is none, the first column keeps the number of rows.
     fn own_columns(&self, wanted: &Schema) -> SchemaRef {
         let all = self.schema.fields();
         let own: Vec<_> =
@@ -230,7 +230,7 @@ impl BlockIndex {
         Self(starts)
     }
 
-    /// The block in which `rows` start, and those of them that it has, counted from its start.
+    /// The block in which `rows` start, and the part of `rows` that it has, counted from its start.
     fn locate(&self, rows: &Range<u64>) -> (usize, Range<u64>) {
         let block = self.0.partition_point(|start| *start <= rows.start) - 1;
         (block, rows.start - self.0[block]..rows.end.min(self.0[block + 1]) - self.0[block])

@@ -12,7 +12,7 @@ use arrow::datatypes::{DataType, Field, Float32Type, Float64Type, Schema, Schema
 use super::{Chunk, Outline, Reader, Source};
 use crate::error::{DataError, Result};
 
-/// The name of that column, which is the last one.
+/// The name of the further column, which is the last one.
 pub(super) const ROW: &str = "__mobula_row";
 
 pub(super) fn of(source: Arc<dyn Source>) -> Arc<dyn Source> {

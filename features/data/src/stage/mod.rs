@@ -47,7 +47,7 @@ pub(crate) struct StageSpec {
     pub(crate) work: Work<PoolSpec>,
 }
 
-/// How many rows a stage returns for those that are not bad.
+/// How many rows a stage returns for the input rows that are not bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 pub(crate) enum RowCount {
     Same,

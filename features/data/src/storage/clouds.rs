@@ -83,7 +83,7 @@ pub(super) fn no_credentials(remedies: &str) -> io::Error {
     ))
 }
 
-/// Returns the variables and then the options that begin with a prefix. Empty ones count as missing.
+/// Returns the variables and then the options that begin with a prefix. Empty values count as missing.
 /// If the job has credentials, those of this process are left out, since the client might prefer them.
 fn settings(prefix: &str, options: &Options) -> Vec<(String, String)> {
     let is_credential = |name: &str| CREDENTIAL_WORDS.iter().any(|word| name.contains(word));
@@ -117,7 +117,7 @@ fn google(options: &Options, has_chain: bool) -> io::Result<GoogleCloudStorageBu
 
 fn azure(options: &Options, has_chain: bool) -> io::Result<MicrosoftAzureBuilder> {
     use AzureConfigKey::*;
-    // App Service and Container Apps set this one for their role.
+    // App Service and Container Apps set this variable for their role.
     let endpoint = std::env::var("IDENTITY_ENDPOINT");
     let mut builder = endpoint
         .into_iter()

@@ -91,7 +91,7 @@ impl<W: Workflow> CrashTest<W> {
         self
     }
 
-    /// Hosts another type of workflow, which this one starts as a child.
+    /// Hosts another type of workflow, which this workflow starts as a child.
     pub fn child<C: Workflow>(self) -> Self {
         self.with(Durable::workflow::<C>)
     }

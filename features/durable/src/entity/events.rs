@@ -154,7 +154,8 @@ impl Page {
     }
 }
 
-/// Those who wait for the events of an active entity. Each has a task, so that none delays the entity.
+/// The followers that wait for the events of an active entity. Each has a task, so that none delays the
+/// entity.
 #[derive(Default)]
 pub(super) struct Followers {
     latest: Option<watch::Sender<Latest>>,

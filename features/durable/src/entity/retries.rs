@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::limits::{DELIVERY_ATTEMPTS, DELIVERY_PAUSE_MAX};
 use crate::time::{Millis, backoff, duration, millis};
 
-/// The message that holds up the later ones of an entity, if any.
+/// The message that holds up the later messages of an entity, if any.
 #[derive(Default)]
 pub(super) struct Retries(Option<Failing>);
 

@@ -1,6 +1,6 @@
 //! Runs an entity: handles a batch of messages, commits, and then releases the replies.
 //!
-//! Messages come from two places. Those in the inbox were sent directly and exist only in memory.
+//! Messages come from two places. The messages in the inbox were sent directly and exist only in memory.
 //! *Stored* messages are rows of the journal, such as timers and what other entities have sent.
 //! They are deleted in the commit that stores their effects.
 //!
@@ -291,7 +291,7 @@ impl<E: Entity> ActiveEntity<'_, E> {
         tracing::warn!(target: "mobula::durable", kind = self.run.name.kind, name = self.run.name.name, %fault, "a message failed and has no effect");
     }
 
-    /// Handles the items that are new (DE-4). Stops at one that fails, and returns its offset and
+    /// Handles the items that are new (DE-4). Stops at an item that fails, and returns its offset and
     /// fault.
     async fn handle_feed(
         &mut self,

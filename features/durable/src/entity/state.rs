@@ -93,7 +93,7 @@ impl<E: Entity> State<E> {
     }
 
     /// Commits a record whose events are already applied, with a snapshot if the events since the
-    /// last one outweigh it.
+    /// last snapshot outweigh it.
     pub(super) async fn commit(&mut self, run: &mut Run, record: &mut Record) -> Result<(), Halt> {
         if !std::mem::replace(&mut self.log.has_stated_fields, true) {
             record.fields = &Self::own_fields() - &self.fields;
@@ -172,7 +172,7 @@ impl<E: Entity> State<E> {
         Ok(())
     }
 
-    /// The previous snapshot and the records from there on are kept in case this one gets damaged.
+    /// The previous snapshot and the records from there on are kept in case the new snapshot gets damaged.
     fn stage_snapshot(&mut self, run: &mut Run) -> Result<()> {
         self.check_fields()?;
         let content = encode_unbounded(self)?;

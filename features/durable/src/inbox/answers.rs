@@ -64,7 +64,7 @@ impl Question {
 }
 
 impl Journal {
-    /// Returns those of the next `size` workflows after the row `after` that the filter selects.
+    /// Returns the workflows, among the next `size` after the row `after`, that the filter selects.
     pub(crate) async fn page(
         &self,
         filter: &Filter,

@@ -94,7 +94,7 @@ impl Run {
     }
 
     /// Turns being stuck into being fenced if another run has taken over, since that may have deleted the
-    /// records which this one found missing.
+    /// records which this run found missing.
     pub(crate) async fn unless_fenced<T>(&self, result: Result<T, Halt>) -> Result<T, Halt> {
         if let Err(Halt::Stuck(_)) = result {
             self.check().await?;

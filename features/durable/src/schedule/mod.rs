@@ -53,7 +53,7 @@ pub struct Schedule {
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Overlap {
-    /// It starts the next run beside that one.
+    /// It starts the next run beside the open run.
     #[default]
     Allow,
     /// It leaves this time out.
@@ -99,7 +99,7 @@ impl Schedule {
         self
     }
 
-    /// Chooses what happens if a run is still open at the next time (default [`Overlap::Allow`]). One that is
+    /// Chooses what happens if a run is still open at the next time (default [`Overlap::Allow`]). A run that is
     /// stuck counts as open.
     #[must_use]
     pub fn overlap(self, overlap: Overlap) -> Self {

@@ -23,12 +23,12 @@ impl Times {
         Ok(Self { cron, zone: zone.parse().map_err(unknown)? })
     }
 
-    /// Returns the first time that is later than this one.
+    /// Returns the first time that is later than `time`.
     pub(super) fn after(&self, time: Millis) -> Option<Millis> {
         Some(self.cron.find_next_occurrence(&self.second(time)?, false).ok()?.timestamp_millis())
     }
 
-    /// Returns the last time that is not later than this one.
+    /// Returns the last time that is not later than `time`.
     pub(super) fn latest(&self, time: Millis) -> Option<Millis> {
         Some(self.cron.find_previous_occurrence(&self.second(time)?, true).ok()?.timestamp_millis())
     }
@@ -39,7 +39,7 @@ impl Times {
             .take_while(move |time| *time <= to)
     }
 
-    /// Returns the times that are not later than this one, the latest first.
+    /// Returns the times that are not later than `time`, the latest first.
     pub(super) fn back_from(&self, time: Millis) -> impl Iterator<Item = Millis> {
         std::iter::successors(self.latest(time), |time| self.latest(time - 1))
     }

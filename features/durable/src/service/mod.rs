@@ -125,7 +125,7 @@ impl Durable {
     ///
     /// An effect is retried until `deliver` succeeds within 60 s, and recent effects are repeated after
     /// a crash. The receiver recognises repeats by [`Effect::key`]. After a [permanent](Fault::permanent)
-    /// fault, the effect is set aside and the next one follows.
+    /// fault, the effect is set aside and the next effect follows.
     pub fn sink<T: Wire, Fut>(
         self,
         name: &str,
@@ -138,7 +138,7 @@ impl Durable {
     }
 
     /// Adds a [sink](Self::sink) that delivers up to `concurrency` effects at a time (at least 1). The
-    /// effects of one entity keep their order, and one that is retried holds up only that entity's.
+    /// effects of one entity keep their order, and an effect that is retried holds up only that entity's.
     ///
     /// The sink looks at its 256 oldest effects, so no more than those are delivered at a time.
     pub fn concurrent_sink<T: Wire, Fut>(
@@ -167,8 +167,8 @@ impl Durable {
 
     /// Shares a value, such as a pool of connections or an HTTP client, with the
     /// [steps](crate::StepRun::state), [handlers](crate::Tx::state) and [sinks](Effect::state) on this
-    /// node. They find it by its type, and a later value of the same type replaces it. If there is none, they get the one from
-    /// [`NodeBuilder::provide`].
+    /// node. They find it by its type, and a later value of the same type replaces it. If there is none, they get the
+    /// value from [`NodeBuilder::provide`].
     ///
     /// The value must not hold the [`Node`], which would then never end when its last clone is dropped.
     ///

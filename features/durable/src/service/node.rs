@@ -42,7 +42,7 @@ pub trait DurableTrees {
     /// restarts are kept in the journal, and continues from there if the tree has run before.
     ///
     /// Returns the tree once its children are alive, or `None` if its root runs on another node. This
-    /// node then stands by, and takes over when that one dies or stops.
+    /// node then stands by, and takes over when the root's node dies or stops.
     ///
     /// # Errors
     /// Fails if the node has no journal, the tree has no name or cannot be read, or a child of the spec

@@ -55,7 +55,7 @@ impl<T: Wire> Behaviour for Sink<T> {
     }
 }
 
-/// Effects in the same lane are delivered one after the other. One without a lane waits for all
+/// Effects in the same lane are delivered one after the other. An effect without a lane waits for all
 /// earlier effects, and all later ones wait for it.
 type Lane = Option<Name>;
 

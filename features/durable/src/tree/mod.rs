@@ -116,7 +116,7 @@ impl Candidate {
         }
     }
 
-    /// Whether the tree should run and has no living root. One that has ended needs an operator.
+    /// Whether the tree should run and has no living root. A tree that has ended needs an operator.
     async fn is_vacant(&self) -> bool {
         let Site { runtime, name, .. } = &*self.site;
         let query = "SELECT node, status, wake_at FROM mobula_actor WHERE kind = $1 AND name = $2";

@@ -1,4 +1,4 @@
-//! Starts the children of a durable tree from their records, and keeps those up to date.
+//! Starts the children of a durable tree from their records, and keeps the records up to date.
 //!
 //! The recorder stands between the supervisors of the tree and the ordinary spawner. A child is
 //! either *declared* in the spec of the program or *added* while the tree runs. The record of an
@@ -180,7 +180,7 @@ impl Spawner for Recorder {
     }
 
     fn child_stopped(&self, TreePath { child, .. }: &TreePath) {
-        // Only a child that has finished loses its record. One that could not be restored, or that
+        // Only a child that has finished loses its record. A child that could not be restored, or that
         // stops because its node does, must be started by the next root.
         let is_kept = self.paths.lock().restoring.contains(child) || self.site.engine.is_stopping();
         if !is_kept && !self.is_declared(child) {

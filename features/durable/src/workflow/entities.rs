@@ -24,7 +24,7 @@ use crate::journal::Outgoing;
 use crate::{EntityError, EntityRef};
 
 impl<E: Entity> Tx<E> {
-    /// Starts a workflow without a budget. If one with this id exists, it is left as it is, so a
+    /// Starts a workflow without a budget. If a workflow with this id exists, it is left as it is, so a
     /// [signal](Self::signal) that follows always finds a workflow.
     ///
     /// # Errors
@@ -47,8 +47,9 @@ impl<E: Entity> Tx<E> {
         self.command(W::KIND, id, &Command::Start(Start::new(encode_readable(&input)?, budget)))
     }
 
-    /// Sends a [signal](Flow::signal) to a workflow, exactly once. It has no effect on one that has
-    /// ended, unless that is retried. For one that does not exist, it is set aside, and delivered when that one starts.
+    /// Sends a [signal](Flow::signal) to a workflow, exactly once. It has no effect on a workflow that has
+    /// ended, unless that is retried. For a workflow that does not exist, it is set aside, and delivered when that
+    /// workflow starts.
     ///
     /// # Errors
     /// Fails if the id is invalid, or if the value cannot be stored.

@@ -69,7 +69,7 @@ pub(super) struct State {
     pub(super) is_in_turn: bool,
     /// The number of steps that such code awaits. The workflow waits only if all of them do.
     pub(super) open_steps: usize,
-    /// Those among them that it has cancelled, or that clean up.
+    /// The open steps that it has cancelled, or that clean up.
     #[cfg(feature = "python")]
     pub(super) unwinding: BTreeSet<u32>,
     /// Why the code cannot continue, if it is stuck.
@@ -168,7 +168,7 @@ impl State {
         at: Millis,
         exception: Option<ByteBuf>,
     ) {
-        // The parent gets a figure for each unit of the budget. Those that were used replace the zeros.
+        // The parent gets a figure for each unit of the budget. The amounts that were used replace the zeros.
         let units = self.history.start.iter().flat_map(|start| start.budget.keys());
         let spent = units.map(|unit| (unit.clone(), 0)).chain(self.history.used.clone()).collect();
         let (child, at) = (child.clone(), Some(at));
@@ -215,7 +215,7 @@ impl State {
         let has_work = self.busy > 0 || self.is_in_turn || self.waits.len() < self.open_steps;
         match (&self.stuck, next) {
             _ if self.history.start.is_none() => Condition::IDLE,
-            // A stuck workflow is never due, but scans ignore the messages of one without a time.
+            // A stuck workflow is never due, but scans ignore the messages of a workflow without a time.
             (Some(reason), _) if self.busy == 0 => {
                 Condition::new(Status::Stuck, reason, Some(Millis::MAX))
             }
@@ -428,7 +428,7 @@ impl Execution {
         old.leave_queues();
         old.record_published();
         old.erase_left_maps();
-        // What the old code has sent is committed with the first record of the new one.
+        // What the old code has sent is committed with the first record of the new code.
         let outgoing = take(&mut old.outgoing);
         let (messages, statements) = (take(&mut old.messages), take(&mut old.statements));
         let (evicted, is_strict, keep) = (old.evicted, old.is_strict, old.keep);

@@ -15,7 +15,7 @@ use crate::codec::decode;
 use crate::error::JournalError;
 use crate::time::millis;
 
-/// A wait for the first of several things, from [`Flow::first`]. Await it for the outcome of that one, or
+/// A wait for the first of several things, from [`Flow::first`]. Await it for the outcome of the first thing, or
 /// for `None` at the deadline. The others stay as they are: signals are kept, and children continue.
 #[must_use = "nothing is waited for until it is awaited"]
 pub struct First<'a, T> {
@@ -71,7 +71,7 @@ impl<'a, T> First<'a, T> {
         self.or(&format!("signal {name:?}"), awaited, outcome)
     }
 
-    /// Also waits for the end of a child, whose result becomes the outcome. One that has ended ends every
+    /// Also waits for the end of a child, whose result becomes the outcome. A child that has ended ends every
     /// later wait for it at once.
     pub fn child<W: Workflow>(
         self,

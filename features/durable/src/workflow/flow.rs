@@ -93,7 +93,7 @@ pub trait Workflow: 'static {
 /// Runs the steps of a [`Workflow`].
 ///
 /// Each step borrows the flow, so steps cannot race in a way that a replay could not repeat. Options
-/// such as [`retries`](Self::retries) apply to the next step only, and one that could have no
+/// such as [`retries`](Self::retries) apply to the next step only, and an option that could have no
 /// effect on it leaves the workflow stuck. All steps can fail with a [`StepError`].
 /// They are not cancel safe: await each to its end, and use [`timeout`](Self::timeout) for timeouts. Code that
 /// drops a [`once`](Self::once) step, a [`call`](Self::call) or a [`child`](Self::child) after it has begun is stuck.
@@ -105,11 +105,11 @@ pub struct Flow {
     pub(super) owing: Range<u32>,
     /// The steps whose children run beside the code.
     pub(super) spawned: Vec<u32>,
-    /// Those among them whose results the code has got.
+    /// The spawned steps whose results the code has got.
     pub(super) joined: BTreeSet<u32>,
     /// The patches that this workflow has passed before they existed.
     pub(super) unpatched: BTreeSet<String>,
-    /// The step before which it has last drawn random values, and the number of the latest of those.
+    /// The step before which it has last drawn random values, and the number of the latest of those values.
     pub(super) draws: (u32, u64),
     /// The sizes of the values that it has published.
     pub(super) published: BTreeMap<String, usize>,

@@ -163,7 +163,7 @@ pub(crate) enum Entry {
 pub(crate) struct Retried {
     /// The number of an entry. The steps that were reached from there on are forgotten.
     pub(crate) since: u64,
-    /// Those steps, and the earlier ones that lose their results.
+    /// The forgotten steps, and the earlier steps that lose their results.
     pub(crate) steps: Vec<u32>,
 }
 
@@ -210,7 +210,7 @@ pub(crate) struct Carried {
     pub(crate) used: Amounts,
     /// The ids of its latest signals, oldest first.
     pub(crate) signal_ids: Vec<String>,
-    /// The number of events that its stream no longer has, and those that follow them.
+    /// The number of events that its stream no longer has, and the events that follow them.
     pub(crate) dropped: u64,
     pub(crate) stream: Vec<StreamEvent<ByteBuf>>,
 }
@@ -262,7 +262,7 @@ pub(crate) struct Signal {
     pub(crate) id: String,
     pub(crate) name: String,
     pub(crate) value: ByteBuf,
-    /// When it was stored. `None` counts as in time for any wait, as those of earlier releases do.
+    /// When it was stored. `None` counts as in time for any wait, as the signals of earlier releases do.
     #[serde(default)]
     pub(crate) at: Option<Millis>,
 }

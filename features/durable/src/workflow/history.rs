@@ -264,7 +264,7 @@ impl History {
     }
 
     /// A sender of release 0.3.0 leaves the names of classes out of the fingerprint, which is then shorter.
-    /// Otherwise, it begins with a hash of the plain value and ends with one of those names.
+    /// Otherwise, it begins with a hash of the plain value and ends with a hash of those names.
     pub(crate) fn has_seen(&self, Signal { id, .. }: &Signal) -> bool {
         fn ends(id: &str) -> Option<(&str, &str)> {
             let (_, fingerprint) = id.split_once('\0')?;
@@ -292,7 +292,8 @@ impl History {
         self.signal_ids.range(prefix.clone()..).next().filter(|id| id.starts_with(&prefix))
     }
 
-    /// Returns how long after the first step was reached this one has ended, if that is recorded.
+    /// Returns how long after the first step was reached the step of `progress` has ended, if that is
+    /// recorded.
     #[cfg(feature = "python")]
     pub(crate) fn elapsed(&self, progress: &Progress) -> Option<Millis> {
         Some(progress.finished.at? - self.steps.first_key_value()?.1.reached_at)

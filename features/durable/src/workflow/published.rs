@@ -16,7 +16,8 @@ pub(crate) type Published = BTreeMap<String, ByteBuf>;
 
 impl Flow {
     /// Sets a value that callers can [ask for](crate::WorkflowRef::published), also while the workflow sleeps
-    /// and after its end. It is stored with the next step or wait, and replaces an earlier one of this name.
+    /// and after its end. It is stored with the next step or wait, and replaces an earlier value of this
+    /// name.
     ///
     /// # Errors
     /// Fails if the value cannot be stored, or if all values together would exceed 128 KiB.
@@ -44,8 +45,8 @@ impl Flow {
 }
 
 impl State {
-    /// Records the values that the code has changed. A replay sets all earlier ones again, so this is called
-    /// only when the code waits, and ignores code that is stuck on its way.
+    /// Records the values that the code has changed. A replay sets all earlier values again, so this is
+    /// called only when the code waits, and ignores code that is stuck on its way.
     pub(super) fn record_published(&mut self) {
         for (name, value) in std::mem::take(&mut self.publishing) {
             if !self.awaits_other_code && self.history.published.get(&name) != Some(&value) {

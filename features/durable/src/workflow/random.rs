@@ -1,7 +1,7 @@
 //! Random values that are the same in each replay.
 //!
 //! The values between two steps come from one recorded seed. A deploy that draws one more value therefore
-//! changes none after the next step, and a fork draws new ones from where it begins.
+//! changes none after the next step, and a fork draws new values from where it begins.
 
 use super::flow::Flow;
 use super::notes::Note;

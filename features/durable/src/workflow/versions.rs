@@ -1,9 +1,10 @@
 //! Makes an id name one workflow across the versions of its kind, such as `shop.refund/1` and `/2`.
 //!
-//! Each version is an actor of its own. One that has not been started looks for the others before it
+//! Each version is an actor of its own. A version that has not been started looks for the others before it
 //! takes a request. Its own row is committed by then, so of two versions that are started at the same
-//! time, at least one sees the other. That one deletes the other's row, which fences it, unless its
-//! start has been committed first. A fenced one deletes nothing, or two could fence each other at every attempt.
+//! time, at least one sees the other. That version deletes the other's row, which fences it, unless its
+//! start has been committed first. A fenced version deletes nothing, or two could fence each other at every
+//! attempt.
 
 use mobula_keyed::limits::KEY_BYTES_MAX;
 use mobula_keyed::sharding::{self, Directory};

@@ -120,7 +120,7 @@ pub struct Journals {
 }
 
 impl Journals {
-    /// Returns those of a node.
+    /// Returns the journals of a node.
     #[must_use]
     pub fn of(engine: &Engine) -> Arc<Self> {
         engine.attached()

@@ -43,7 +43,7 @@ const REFUSAL: &str = "the keys of this kind are in a journal, and this node lac
 #[derive(Default)]
 pub(crate) struct Switch {
     journals: Arc<Journals>,
-    /// The hosts that have the option, if this one has.
+    /// The hosts that have the option, if this host has it.
     with_option: Option<Arc<Directory>>,
     switched: SetOnce<()>,
     has_refused_a_host: AtomicBool,

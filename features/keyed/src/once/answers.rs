@@ -38,9 +38,9 @@ pub struct Answer {
 /// The answers of a key that is in use.
 #[derive(Default)]
 pub(crate) struct Answers {
-    /// Those of the latest checkpoint. In a journal, they are dropped once they are committed.
+    /// The answers of the latest checkpoint. In a journal, they are dropped once they are committed.
     checkpointed: Vec<Answer>,
-    /// Those for the next checkpoint.
+    /// The answers for the next checkpoint.
     new: Vec<Answer>,
     /// The replies that wait for the next checkpoint.
     unsent: Vec<Acknowledge>,
@@ -56,7 +56,7 @@ pub(crate) struct Call {
     pub(super) keep_for: Duration,
     pub(super) engine: Engine,
     pub(super) answer: detached::Answer,
-    /// That of the request, and those of its repeats.
+    /// The reply to the request, and the replies to its repeats.
     pub(super) replies: Vec<Outcome>,
 }
 

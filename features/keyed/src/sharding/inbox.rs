@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - **KI-1** Messages with a place are ordered by it, and go before all messages without one.
-//!   Those keep the order of their arrival.
+//!   Messages without a place keep the order of their arrival.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -21,7 +21,7 @@ use super::Shard;
 use super::calls_once::CallsOnce;
 use crate::limits::WAITING_MAX;
 
-/// The number of messages in the mailbox of a keyed actor. Further ones stay in the inbox, which has the limit.
+/// The number of messages in the mailbox of a keyed actor. Further messages stay in the inbox, which has the limit.
 const FED_MESSAGES: usize = 64;
 /// The number of messages up to which an inbox takes the casts that were sent before it was known to be full.
 pub(super) const OVERFLOW_MAX: usize = 64 * WAITING_MAX;
@@ -188,7 +188,7 @@ impl<M> Inbox<M> {
         self.changed.notified().await;
     }
 
-    /// Returns the next message that has not expired. Expired ones become dead letters, outside the
+    /// Returns the next message that has not expired. Expired messages become dead letters, outside the
     /// lock.
     pub(crate) fn pop(&self) -> Option<Queued<M>> {
         loop {
@@ -309,7 +309,7 @@ impl<M: Send + 'static> InboxState<M> {
         for _ in control.backlog()..backlog {
             let Some(queued) = self.waiting.messages.pop_front() else { return };
             if let Some(message) = actor.pass(queued.message, queued.deadline) {
-                // The actor was drained, and the next one gets the message.
+                // The actor was drained, and the next actor gets the message.
                 return self.waiting.messages.push_front(Queued { message, ..queued });
             }
         }

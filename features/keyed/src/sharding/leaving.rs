@@ -72,8 +72,8 @@ impl<M: Protocol> Activations<M> {
         staying.next().map(|(inbox, _)| inbox.receive(open())).is_some()
     }
 
-    /// Queues a message for a key that `is_served`, so that it is among those that follow the key. Returns whether
-    /// it has.
+    /// Queues a message for a key that `is_served`, so that it is among the messages that follow the key. Returns
+    /// whether it has.
     pub(crate) fn offer(
         self: &Arc<Self>,
         key: &str,

@@ -1,7 +1,7 @@
 //! `mobula check`: what the deploy of a program would do to a running cluster.
 //!
 //! The program gets the types of the running nodes in a file, and leaves its answer in another. So it needs
-//! no key, and one that does not know about checks cannot join the cluster.
+//! no key, and a program that does not know about checks cannot join the cluster.
 
 use std::ffi::{OsStr, OsString};
 use std::process::{ExitCode, Stdio};

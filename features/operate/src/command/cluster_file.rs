@@ -44,7 +44,7 @@ pub(super) struct ClusterFile {
     service: Vec<toml::Table>,
     #[serde(default)]
     model: Vec<toml::Table>,
-    /// What those two tables declare.
+    /// What the tables `service` and `model` declare.
     #[serde(skip)]
     pub(super) services: Vec<Declaration>,
     pub(super) image: Option<String>,

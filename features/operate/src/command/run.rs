@@ -218,7 +218,7 @@ impl Launcher {
     }
 
     /// Stops one node at a time. The first goes first, so that its trees end in order instead of
-    /// moving their children from node to node. Those of `mobula node` stop together, so that they do not
+    /// moving their children from node to node. The nodes of `mobula node` stop together, so that they do not
     /// move their services to each other.
     async fn stop(&mut self, signal: Signal) {
         let together =

@@ -2,7 +2,7 @@
 //!
 //! `up` first copies the files to all hosts and imports the code there, and touches no node until that has succeeded. It then
 //! starts the new nodes together, and replaces the running ones one at a time. If a replacement does not become ready,
-//! that node goes back to its previous version, and the later ones are left alone. `tests/ssh.sh` tries
+//! that node goes back to its previous version, and the later nodes are left alone. `tests/ssh.sh` tries
 //! this against real ssh servers.
 //!
 //! - **UX-1** Python programs find a cluster of `mobula node` through a mark in its state directory,
@@ -337,7 +337,7 @@ impl Deployment {
         self.save_address(node, &address)
     }
 
-    /// Replaces a running node, and goes back to its previous version if the new one fails.
+    /// Replaces a running node, and goes back to its previous version if the new version fails.
     async fn update(&self, node: &RemoteNode) -> Result<()> {
         note(&format!("{}: draining", node.name));
         node.run("sh ./node.sh stop; cp launch.sh launch.previous", &[]).await?;

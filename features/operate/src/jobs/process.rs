@@ -109,7 +109,7 @@ impl Prepared {
         let (program, args) =
             self.command.split_first().ok_or_else(|| Fault::new("the job has no program"))?;
         let mut command = Command::new(program);
-        // With these variables, a job that starts a node would take the identity of this one.
+        // With these variables, a job that starts a node would take the identity of this node.
         let inherited =
             std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("MOBULA_"));
         command
@@ -161,7 +161,8 @@ impl Prepared {
     }
 }
 
-/// Waits for the end of a job and of its output. One that was told to `stop` has not finished, whatever its status.
+/// Waits for the end of a job and of its output. A job that was told to `stop` has not finished, whatever its
+/// status.
 async fn wait(
     child: &mut ChildProcess,
     forwarded: impl Future<Output = Result<((), ()), Fault>>,

@@ -1,6 +1,6 @@
 //! The part of a node that answers questions about its jobs, and runs their processes.
 //!
-//! A node holds at most `JOBS_MAX` jobs. To make room it forgets the oldest finished ones, and never one that is
+//! A node holds at most `JOBS_MAX` jobs. To make room it forgets the oldest finished jobs, and never one that is
 //! unfinished.
 
 use std::cmp::Reverse;
@@ -24,7 +24,7 @@ use crate::report::now_us;
 
 const CANCELLED: &str = "the job was cancelled";
 const JOBS_MAX: usize = 1_000;
-/// The output of the jobs that a node holds beyond which finished ones are forgotten.
+/// The output of the jobs that a node holds beyond which finished jobs are forgotten.
 const STORED_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Default)]
@@ -80,7 +80,7 @@ impl Jobs {
         let size = |job: &Job| (job.finished_us, job.output.lock().bytes);
         let mut held =
             Vec::from_iter(jobs.held().filter_map(|role| Some((role.read(size)?, role))));
-        // The unfinished ones come first, and then the latest.
+        // The unfinished jobs come first, and then the latest.
         held.sort_by_key(|((finished_us, _), _)| finished_us.map(Reverse));
         let mut stored_bytes = 0;
         for (count, ((finished_us, bytes), role)) in held.into_iter().enumerate() {

@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 use super::state::{CERTIFICATE_LIFETIME, StateDir, write_atomically};
 use crate::error::{Context, Result};
 
-/// Admits a new node, and starts `command` as that node. It joins the ones that are running.
+/// Admits a new node, and starts `command` as that node. It joins the nodes that are running.
 pub(crate) fn spawn(state: &StateDir, name: &str, mut command: Command) -> Result<Child> {
     let seeds: Vec<_> = running(state).iter().filter_map(|name| state.address(name)).collect();
     let dir = state.node_dir(name);

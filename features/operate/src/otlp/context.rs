@@ -30,7 +30,7 @@ impl SpanContext {
             u128::from_str_radix(field, 16).ok()
         };
         let (version, trace_id, span_id, flags) = (hex(2)?, hex(32)?, hex(16)? as u64, hex(2)?);
-        // Later versions may append fields, and the last one is reserved as invalid.
+        // Later versions may append fields, and the last version is reserved as invalid.
         if version == 0xff || (version == 0 && fields.next().is_some()) {
             return None;
         }

@@ -44,7 +44,7 @@ pub(crate) enum PageName {
     Workflows,
     /// The tables of tasks, services and workflows together.
     Tables,
-    /// The page behind a row of those tables.
+    /// The page behind a row of the tables of tasks, services and workflows.
     Entry,
     Profile,
     Logs,

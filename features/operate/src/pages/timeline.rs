@@ -62,7 +62,7 @@ fn latest(mut bars: Vec<Placed>) -> Vec<Placed> {
 impl Placed {
     fn new(node: &str, bar: TimelineBar, now_us: u64) -> Self {
         let start_us = unix_us(bar.start);
-        // The clock of its node may be ahead of this one.
+        // The clock of its node may be ahead of this node's clock.
         let end_us = bar.end.map_or(now_us, unix_us).max(start_us);
         Self { lane: format!("{node}, {}", bar.lane), start_us, end_us, bar }
     }

@@ -110,7 +110,7 @@ fn sample(actor: ActorId, target: &Target) -> pprof::Result<Vec<Frame>> {
     target.number.store(0, Relaxed);
     let mut tree = CallTree::default();
     for (stack, samples) in sampler.report().build()?.data {
-        // The sampler merges stacks that differ only in inlined functions, so those are left out.
+        // The sampler merges stacks that differ only in inlined functions, so these functions are left out.
         let functions = stack.frames.iter().rev().filter_map(|inlined| inlined.last());
         let names =
             functions.map(|symbol| function_name(&symbol.name(), symbol.filename.as_deref()));

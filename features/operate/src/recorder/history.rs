@@ -52,7 +52,7 @@ impl History {
         self.latest().failures - self.samples.front().map_or(0, |oldest| oldest.failures)
     }
 
-    /// Returns one sample for each multiple of `step_s`, so that those of all nodes line up.
+    /// Returns one sample for each multiple of `step_s`, so that the samples of all nodes line up.
     pub(super) fn averages(&mut self, step_s: u64) -> Vec<Sample> {
         let start = |sample: &Sample| sample.unix_s - sample.unix_s % step_s.max(1);
         let average = |samples: &[Sample]| {

@@ -194,7 +194,7 @@ impl Extension for Recorder {
     }
 
     fn node_died(&self, node: NodeId) {
-        // A node says that it is stopping only to those that keep its lines at that time.
+        // A node says that it is stopping only to the nodes that keep its lines at that time.
         let has_left = self.records.node().is_some_and(|own| !extension::has_died(&own, node));
         if let Some(name) = self.records.copies.lock().departed(node, has_left, now_us()) {
             self.died.lock().push(node);

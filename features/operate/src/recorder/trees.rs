@@ -1,4 +1,4 @@
-//! The supervision trees of a node. Those that have ended are remembered, so that their children can
+//! The supervision trees of a node. Trees that have ended are remembered, so that their children can
 //! still be found by name after a supervisor has given up.
 
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! The actor that runs the planner. Every node has one, and the one that holds the name is active.
+//! The actor that runs the planner. Every node has one, and the driver that holds the name is active.
 //!
 //! In each round, the active driver takes a snapshot of the cluster, asks the planner, and carries out its
 //! decision. A call to the provider that hangs or panics counts as a failure, and does not end the driver.
@@ -6,7 +6,7 @@
 //! - **AD-1** Only the driver that holds the name acts. When its node dies, the oldest remaining node
 //!   takes the name and continues with a new planner.
 //! - **AD-2** The active node drains itself only while another one can take the name, and is then
-//!   removed by that one.
+//!   removed by the other node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -279,7 +279,7 @@ fn participants(node: &Node) -> Vec<Member> {
     members
 }
 
-/// Asks the members at the same time. One that does not answer has no load.
+/// Asks the members at the same time. A member that does not answer has no load.
 async fn loads(node: &Node, members: &[Member]) -> BTreeMap<String, Option<NodeLoad>> {
     let calls: Vec<_> = members.iter().map(|member| load(node, member)).collect();
     let loads = join_all(calls).await;

@@ -253,7 +253,7 @@ impl Planner {
         })
     }
 
-    /// Removes an instance that is held back, so that the idle ones before it can go too (AP-5).
+    /// Removes an instance that is held back, so that the idle instances before it can go too (AP-5).
     fn withdraw(
         &self,
         now: Duration,

@@ -49,7 +49,7 @@ pub trait Provider: Send + Sync + 'static {
     }
 }
 
-/// Nodes of one size, such as those with a GPU. Work that only they could hold waits for one.
+/// Nodes of one size, such as those with a GPU. Work that only they could hold waits for such a node.
 ///
 /// # Examples
 /// ```

@@ -88,7 +88,7 @@ impl SshHosts {
         Self
     }
 
-    /// Returns the spare hosts whose node is `running`, or `stopped`. One that cannot be reached is
+    /// Returns the spare hosts whose node is `running`, or `stopped`. A host that cannot be reached is
     /// neither, so it is not used, and not removed either.
     async fn with_status(wanted: &str) -> Result<Vec<RemoteNode>> {
         let spares =

@@ -39,7 +39,7 @@ impl Roster {
         }
     }
 
-    /// While any member is missing, a new instance may have joined that one instead of us.
+    /// While any member is missing, a new instance may have joined that member instead of us.
     pub(super) fn is_failed_start(&self, name: &str, snapshot: &Snapshot) -> bool {
         self.unjoined.contains(name)
             && self.expected.iter().all(|name| snapshot.load(name).is_some())

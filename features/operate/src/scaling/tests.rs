@@ -113,7 +113,7 @@ fn an_instance_that_is_not_a_member_is_removed_only_if_it_is_a_failed_start() {
     }
 }
 
-/// A group with a GPU and any number of nodes, and a smaller one with at most one.
+/// A group with a GPU and any number of nodes, and a smaller group with at most one node.
 fn with_groups() -> Planner {
     let mut large = offer(CORES);
     large.capacity.devices.push(Device::whole(1 << 30));

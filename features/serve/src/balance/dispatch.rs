@@ -1,7 +1,7 @@
 //! Sends a request to a replica, and to another one if that is safe.
 //!
 //! - **BD-1** A request that may have run is not sent again, unless it is idempotent, and then only
-//!   once. One that no replica has taken is sent again, within `ATTEMPTS_MAX` and its deadline.
+//!   once. A request that no replica has taken is sent again, within `ATTEMPTS_MAX` and its deadline.
 //! - **BD-2** A replica counts as busy with a cancelled call until it drops the reply.
 
 use std::pin::Pin;
@@ -90,7 +90,7 @@ impl<M: Send + 'static> Balancer<M> {
             let mut stream = ServiceStream { first: None, rest, permit: Some(permit) };
             match stream.next().await.transpose() {
                 Ok(first) => {
-                    // Only the first item has to meet the deadline. Each later one has the whole timeout.
+                    // Only the first item has to meet the deadline. Each later item has the whole timeout.
                     let rest = stream.rest.item_timeout(attempts.timeout);
                     return Ok(ServiceStream { first, rest, permit: stream.permit });
                 }

@@ -76,7 +76,7 @@ impl<M: Send + 'static> HealthCheck<M> {
         }
     }
 
-    /// A replica that has ended or cannot be reached passes, since monitors report those.
+    /// A replica that has ended or cannot be reached passes, since monitors report such replicas.
     pub(crate) async fn run(
         &self,
         replica: &ActorRef<M>,

@@ -1,7 +1,7 @@
 //! How the requests of one node reach replicas.
 //!
 //! Requests wait in a [`pool`] rather than in mailboxes. There they can be withdrawn when their
-//! client leaves, and a new replica can take them at once. [`replicas`] chooses among those with
+//! client leaves, and a new replica can take them at once. [`replicas`] chooses among the replicas with
 //! room, and [`dispatch`] sends and retries.
 
 pub(crate) mod dispatch;

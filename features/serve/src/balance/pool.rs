@@ -168,7 +168,7 @@ impl<M: Send + 'static> Pool<M> {
         demand
     }
 
-    /// Lets the counts begin at zero, for a version that has nothing to do with the last one.
+    /// Lets the counts begin at zero, for a version that has nothing to do with the last version.
     pub(crate) fn restart_counts(&self) {
         // This reports the counts of the unfinished interval before they are lost.
         self.measure();

@@ -10,7 +10,7 @@ use crate::control::replica::node_of;
 
 /// Stands for the code of a declared service that was deployed with a command.
 const BY_HAND: &str = "by hand";
-/// Each release is a label of metrics. Further ones share the name `other`.
+/// Each release is a label of metrics. Further releases share the name `other`.
 const RELEASES_MAX: usize = 32;
 
 /// What the requests of this node have met with in one release.
@@ -54,8 +54,8 @@ impl Release {
 }
 
 impl<M: Protocol> Balancer<M> {
-    /// Finds the releases of new replicas, if this node declares the service. Unless the one on a node `runs_declared`
-    /// code, it was deployed by hand.
+    /// Finds the releases of new replicas, if this node declares the service. Unless the replica on a node
+    /// `runs_declared` code, it was deployed by hand.
     pub(crate) fn find_releases(
         &self,
         node: &WeakNode,

@@ -196,7 +196,7 @@ impl<M> Replica<M> {
         self.open + self.held
     }
 
-    /// A request that blocks its replica (`weight > 0`) also needs room among those that do so.
+    /// A request that blocks its replica (`weight > 0`) also needs room among the requests that do so.
     fn has_room(&self, concurrency: usize, weight: usize) -> bool {
         !(self.is_retired || self.is_suspended || self.health == Health::InDoubt)
             && self.open < concurrency + self.prefetch

@@ -26,7 +26,7 @@ pub struct VersionStatus {
     pub waiting: usize,
     /// Requests that were answered.
     pub answered: u64,
-    /// Those of the answered requests whose status was 500 or more.
+    /// The answered requests whose status was 500 or more.
     pub errors: u64,
     /// Requests that a replica took and did not answer.
     pub failed: u64,

@@ -16,7 +16,7 @@ pub(crate) struct Traffic(VecDeque<Step>);
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct TrafficSummary {
     pub(crate) requests: u64,
-    /// Those that failed, were refused, or were answered with a status of 500 or more.
+    /// The requests that failed, were refused, or were answered with a status of 500 or more.
     pub(crate) errors: u64,
     pub(crate) requests_per_s: f64,
     /// From arrival to answer; `None` if no request was answered.

@@ -2,7 +2,7 @@
 //!
 //! Both end in a `deployment`: replicas and a listener. Without a cluster, `local` starts it. On a cluster,
 //! the command becomes a script, whose requests `driver` hands to the `keeper` of a node. So does
-//! `mobula services`, which changes those that run.
+//! `mobula services`, which changes the services that run.
 
 mod args;
 mod local;

@@ -212,8 +212,8 @@ impl<M: Protocol> Deployment<M> {
         self.rollout.in_the_way().any(|old| self.ready.len() > 1 || new.has_size_of(old))
     }
 
-    /// Replicas that fail their checks together probably depend on something that is away. Those that have loaded can
-    /// serve as soon as it is back.
+    /// Replicas that fail their checks together probably depend on something that is away. The replicas that have
+    /// loaded can serve as soon as it is back.
     fn needs_all_replicas(&self) -> bool {
         let (ready, wanted) = (self.ready.len(), self.scaler.wanted());
         self.awaits_replacement && ready < wanted && ready <= wanted.div_ceil(2)
@@ -308,7 +308,7 @@ impl<M: Protocol> Deployment<M> {
                     checks.finish().await;
                 }
                 if !tree.dismiss(&id).await {
-                    // It belongs to an earlier controller that could not leave it to this one.
+                    // It belongs to an earlier controller that could not leave it to this controller.
                     actor.stop();
                 }
                 // The monitor stays silent if the supervisor had to give up on a blocked handler.

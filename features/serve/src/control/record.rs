@@ -36,7 +36,7 @@ pub(crate) struct RecordedPool {
     pub(crate) last_number: u64,
     /// The most nodes that have had replicas at the same time.
     pub(crate) width: usize,
-    /// Those that have started.
+    /// The replicas that have started.
     pub(crate) replicas: Vec<RecordedReplica>,
 }
 

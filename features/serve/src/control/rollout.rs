@@ -165,7 +165,7 @@ impl<V: Clone + PartialEq> Rollout<V> {
         }
     }
 
-    /// Retires the replicas that wait for a replacement, unless no other one is ready (RU-1). In a rollout on
+    /// Retires the replicas that wait for a replacement, unless no other replica is ready (RU-1). In a rollout on
     /// full nodes, the room for it comes only after their node has left.
     pub(crate) fn give_up_moves(&mut self) -> Vec<u64> {
         let has_other = self.count(Phase::Ready) > 0;

@@ -62,7 +62,7 @@ impl ReplicaTree {
         let resumed = root.resume(spec, Arc::new(spawner), Vec::new(), BTreeSet::new()).await;
         let supervisor = resumed.inspect_err(|_| root.release()).map_err(refusal)?;
         for id in &ids {
-            // This removes only the entries of those that were not found.
+            // This removes only the entries of the replicas that were not found.
             let _ = supervisor.delete(id).await;
         }
         Ok(Self { supervisor, root: Mutex::new(Some(root)), custody })

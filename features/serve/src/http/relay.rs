@@ -53,7 +53,7 @@ impl Relay {
         meter: Arc<RouteMeter>,
         balancer: &Arc<Balancer<M>>,
     ) -> Self {
-        // Those who wait must still have time to run.
+        // The requests that wait must still have time to run.
         let (stall_timeout, balancer) =
             (STALL_TIMEOUT.min(balancer.policy().timeout / 4), balancer.clone());
         let is_contended = Box::new(move || balancer.has_waiting());

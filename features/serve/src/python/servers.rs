@@ -1,4 +1,4 @@
-//! The commands of the replicas that are servers: uvicorn, and those of models.
+//! The commands of the replicas that are servers: uvicorn, and the servers of models.
 
 use std::ops::RangeInclusive;
 
@@ -33,7 +33,7 @@ pub(crate) fn model(words: &[String], settings: &Settings) -> Result<ServerComma
     command.check().map(|()| command)
 }
 
-/// Returns how many requests a model server runs at a time. Further ones should wait in our queue, from
+/// Returns how many requests a model server runs at a time. Further requests should wait in our queue, from
 /// which they can go to another replica.
 ///
 /// The GPU of vLLM is not known yet. A pool that scales gets the smaller number, since it grows only when its

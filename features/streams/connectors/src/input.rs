@@ -15,7 +15,7 @@ pub type Position = String;
 /// The option with which a lookup asks for the cells of a column of CSV also as they are written.
 pub const SPELLED: &str = "mobula.spelled";
 
-/// A fault keeps only its text, so this marks those from [`replaced`].
+/// A fault keeps only its text, so this marks the faults from [`replaced`].
 const REPLACED: &str = "it is not what was read before: ";
 
 /// Returns the fault of a source in which no stored position is valid any more. An operator may then let the
@@ -98,8 +98,8 @@ pub trait Input: Send + Sync + 'static {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Returns the time from which it has all records, but at least this one. Retention may have deleted earlier
-    /// ones. This must not block its thread.
+    /// Returns the time from which it has all records, but at least `time`. Retention may have deleted earlier
+    /// records. This must not block its thread.
     fn complete_from(&self, time: i64) -> Outcome<'_, i64> {
         Box::pin(async move { Ok(time) })
     }
@@ -153,7 +153,7 @@ pub trait Reader: Send {
     }
 
     /// Returns a position after the returned records that also skips entries which are no records, such as
-    /// Kafka's transaction markers. If only those expire, no input is lost.
+    /// Kafka's transaction markers. If only such entries expire, no input is lost.
     fn past_gap(&self, _partition: u32) -> Option<Position> {
         None
     }

@@ -48,7 +48,7 @@ pub trait Output: Send + Sync + 'static {
     fn open<'a>(&'a self, stream: &'a str) -> Outcome<'a, Box<dyn Writer>>;
 }
 
-/// Delivers rounds, whose numbers grow but have gaps. After any fault it is dropped, and a new one is opened.
+/// Delivers rounds, whose numbers grow but have gaps. After any fault it is dropped, and a new writer is opened.
 pub trait Writer: Send {
     /// Returns the last round that had been delivered when this writer was opened.
     fn delivered(&self) -> Option<u64>;
@@ -68,7 +68,7 @@ pub trait Writer: Send {
     }
 
     /// Makes all that was written durable and visible, because `round` is a checkpoint. Possibly nothing
-    /// was written. A stream that repeats rounds has its checkpoints at the same ones.
+    /// was written. A stream that repeats rounds has its checkpoints at the same rounds.
     fn publish(&mut self, _round: u64) -> Outcome<'_, ()> {
         Box::pin(async { Ok(()) })
     }

@@ -51,7 +51,7 @@ pub(super) struct Attempt<'a> {
     figures: Figures,
     /// The number of children that are not ready yet.
     unready_children: usize,
-    /// Those of them that are workers, and so are still loading the checkpoint.
+    /// The number of unready children that are workers, and so are still loading the checkpoint.
     unready_workers: usize,
     /// The recorded rounds that have not begun again. It is `None` once the readers read ahead.
     recorded: Option<VecDeque<Round>>,

@@ -18,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 pub(super) struct Checkpoints {
     interval: Duration,
     due: Instant,
-    /// The size of the last one.
+    /// The size of the last checkpoint.
     bytes: u64,
     phase: Phase,
 }

@@ -24,7 +24,7 @@ const CREDIT_MAX: f64 = 100.0;
 pub(super) struct Figures {
     pub(super) totals: Totals,
     pub(super) holdings: BTreeMap<(String, Child), Holdings>,
-    /// For each recent round with bad records, the total of records before it and the number of its bad ones.
+    /// For each recent round with bad records, the total of records before it and the number of its bad records.
     recent_bad: Vec<(u64, u64)>,
     /// The time of each stage on each thread, since the previous period began and since this one did.
     busy: HashMap<(String, Child), [Duration; 2]>,

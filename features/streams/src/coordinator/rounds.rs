@@ -66,8 +66,8 @@ impl Rounds {
         });
     }
 
-    /// Adds a report. After the last one of its round, this passes all events that were set aside to `describe`,
-    /// which returns how many further reports that brings.
+    /// Adds a report. After the last report of its round, this passes all events that were set aside to
+    /// `describe`, which returns how many further reports that brings.
     pub(super) fn report(&mut self, report: Report, describe: impl FnOnce(Vec<Refusal>) -> usize) {
         let mut rounds = self.computing.iter_mut();
         let Some(round) = rounds.find(|round| round.tick.number == report.round) else { return };

@@ -215,7 +215,7 @@ impl Sites {
 
 impl Drop for Sites {
     fn drop(&mut self) {
-        // A site that misses this ends when it finds that the first one is gone.
+        // A site that misses this ends when it finds that the first site is gone.
         self.actors.iter().for_each(|site| _ = site.cast(SiteMsg::End));
     }
 }

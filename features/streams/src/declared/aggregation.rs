@@ -31,7 +31,7 @@ pub(crate) trait Aggregation: Sized + Send + Sync + 'static {
     /// Adds the types that the program has chosen for the state.
     fn describe(_subject: &str, _program: &mut Description) {}
 
-    /// Returns a copy that keeps its columns in these slots, if it has named ones.
+    /// Returns a copy that keeps its columns in these slots, if it has named columns.
     fn arranged(&self, _slots: &[Slot]) -> Option<Self> {
         None
     }

@@ -120,7 +120,8 @@ impl Edits {
 }
 
 impl NewFields {
-    /// Returns those in the results of an aggregate, with the start of the last window in which each is null.
+    /// Returns the new fields in the results of an aggregate, with the start of the last window in which each is
+    /// null.
     pub(crate) fn of(slots: &[Slot], edits: &Edits) -> Self {
         let list = slots.iter().filter(|slot| slot.removed_at.is_none()).filter_map(|slot| {
             let is_replaced = edits.replaced.iter().any(|name| name == slot.name());

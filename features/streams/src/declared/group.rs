@@ -188,7 +188,7 @@ impl<K, S: Default> Group<K, S> {
         self.first_span_ending_after(gap, start).map(|span| span.start).filter(|it| *it < start)
     }
 
-    /// Returns the end of one that reaches across the end of a session.
+    /// Returns the end of a pane or a part that reaches across the end of a session.
     fn later_end(&self, gap: Millis, end: Millis) -> Option<Millis> {
         let pane = self.panes.partition_point(|pane| pane.0 < end).checked_sub(1);
         let part = self.parts.range(..end).next_back().map(|(time, _)| time + gap);

@@ -50,7 +50,7 @@ struct LookupStep<T, R, U> {
 struct Table<R> {
     rows: Vec<R>,
     columns: Vec<String>,
-    /// The rows by their keys as they are written, and by the other spellings of those.
+    /// The rows by their keys as they are written, and by the other spellings of the keys.
     index: HashMap<String, usize>,
     aliases: HashMap<String, usize>,
     /// A key that has a spelling in common with another.

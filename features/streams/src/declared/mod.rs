@@ -1,8 +1,8 @@
 //! Windows, top lists, joins and lookups that a program declares, and whose state and timers the stream owns.
 //!
 //! A late event does not change a result that has been sent. The stage *retracts* it, by sending it again with a
-//! mark, and then sends the new one. A retraction has the value of its result, so `map`, `filter` and the keys
-//! of later stages take it exactly where that has gone.
+//! mark, and then sends the new result. A retraction has the value of its result, so `map`, `filter` and the
+//! keys of later stages take it exactly where that has gone.
 //!
 //! - **DQ-1** The results that have been sent and not retracted are those of all events that were not left out.
 //! - **DQ-2** A stage retracts only if everything after it can take a result back. Otherwise it sends each
@@ -50,7 +50,7 @@ pub(crate) struct Declaration {
 #[derive(Clone, Copy)]
 pub(crate) enum Reach {
     Window(Shape),
-    /// Those that are at most this far apart.
+    /// The events that are at most this far apart.
     Join(Millis),
 }
 

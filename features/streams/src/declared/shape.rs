@@ -67,7 +67,7 @@ impl Shape {
         (first..=time).step_by(every as usize).map(|start| start..start + length).collect()
     }
 
-    /// Returns the end of the last of those.
+    /// Returns the end of the last window of a time.
     pub(super) fn last_end(self, time: Millis) -> Millis {
         match self {
             Self::Hopping { length, every } => multiple_around(time, every).start + length,

@@ -38,7 +38,7 @@ impl Graph {
     pub(super) fn meet_sides(&mut self, kind: &str) {
         let all: Vec<_> = self.sources.iter().map(|it| (join_of(it), it.input.name())).collect();
         for (source, (side, own)) in self.sources.iter_mut().zip(&all) {
-            // If two sides read the same letters, nothing says which has set one of those aside again.
+            // If two sides read the same letters, nothing says which side has set such a letter aside again.
             let is_shared = |name: &String| name != own && all.contains(&(*side, name.clone()));
             let foreign = all.iter().filter(|(other, name)| other != side && !is_shared(name));
             source.input.leave_out(foreign.map(|(_, name)| name.clone()).collect());

@@ -125,7 +125,7 @@ impl<A: Aggregation> Windowing<A> {
         }
         self.fire_overdue(scope)?;
         self.fire_timers(tick.until(), tick, scope)?;
-        // After an early end, the next event may be earlier than this one.
+        // After an early end, the next event may be earlier than the current moment.
         self.moment = NEVER;
         Ok(())
     }

@@ -61,7 +61,7 @@ impl<T> Effect<T> {
 
 impl<T: Wire + Clone> Sink<T> {
     /// Passes results to a function **at least once**, in batches of up to 16,384 and in order. After a crash,
-    /// it gets those since the last checkpoint again, and can recognise them by [`Effect::key`].
+    /// it gets the results since the last checkpoint again, and can recognise them by [`Effect::key`].
     ///
     /// A batch is retried until the function succeeds within 60 s, and the stream waits meanwhile. After a
     /// [permanent](Fault::permanent) fault, the stream is stuck. After such a fault or three others, it gets smaller

@@ -150,7 +150,7 @@ impl<T: Wire> Stream<T> {
     }
 
     /// Makes ordinary events of the results of declared stages and of their retractions. Any sink or actor can
-    /// take those, so the stages before this revise their results for late events.
+    /// take these events, so the stages before this revise their results for late events.
     ///
     /// # Examples
     /// ```
@@ -221,8 +221,8 @@ impl<T: Wire, K: Key> Grouped<T, K> {
         Windowed { grouped: self, shape: Shape::sessions(gap) }
     }
 
-    /// Keeps the results with the highest scores among those of each key and window. Equal ones are in the order
-    /// of their JSON. It is a mistake unless the stage before it has windows other than sessions.
+    /// Keeps the results with the highest scores among those of each key and window. Results with equal scores are in
+    /// the order of their JSON. It is a mistake unless the stage before it has windows other than sessions.
     pub fn top<S: Wire + Clone + PartialOrd>(
         self,
         count: usize,

@@ -19,7 +19,7 @@ use crate::graph::Layout;
 /// ```
 impl<T: Wire> Source<T> {
     /// Reads an event from each line of a file, or of the files in a folder in the order of their names,
-    /// where `9` comes before `10`. Hidden and temporary files are left out, and a warning names those
+    /// where `9` comes before `10`. Hidden and temporary files are left out, and a warning names the files
     /// that may have been meant. `NaN` is read as null.
     ///
     /// The stream is stuck if a file is not text in UTF-8, is truncated or replaced, or if lines appear
@@ -76,7 +76,7 @@ impl<T: Wire> Sink<T> {
     }
 
     /// Like [`json_lines`](Self::json_lines), with a Parquet column for each field. A file has the columns of
-    /// the one before it, widened if its values need that. The earlier files are then rewritten, or a warning
+    /// the file before it, widened if its values need that. The earlier files are then rewritten, or a warning
     /// says why they are not. The [`option`](Self::option) `types` fixes the columns, as in
     /// `score:float,time:timestamp`. The stream is stuck if no type holds all values of a column.
     #[cfg(feature = "tables")]

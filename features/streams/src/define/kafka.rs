@@ -88,7 +88,7 @@ impl Kafka {
     /// that are looked up in it.
     ///
     /// The records that the topic has when the stream begins get the time 0, so that they are handled before
-    /// any event. Later ones have the broker's timestamp.
+    /// any event. Later records have the broker's timestamp.
     pub fn table<T: Wire>(
         &self,
         topic: &str,

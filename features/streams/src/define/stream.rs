@@ -134,7 +134,7 @@ impl<T: Wire> Stream<T> {
         self
     }
 
-    /// Sets for how long after its end a late event revises a window. Later ones are left out of it, counted
+    /// Sets for how long after its end a late event revises a window. Later events are left out of it, counted
     /// and logged. By default that is an hour, but only for the latest 60 windows of a field of a key.
     ///
     /// Unless this is stated, a sink that only appends gets revisions only if the handler that closes the
@@ -182,7 +182,7 @@ impl<T: Wire> Stream<T> {
     }
 
     /// Runs the stream on this node until its input ends, and returns its final status. It uses no journal,
-    /// so each run begins afresh. Timers that are still set at the end fire, as do those that they set,
+    /// so each run begins afresh. Timers that are still set at the end fire, as do the timers that they set,
     /// unless that would never end.
     ///
     /// # Errors

@@ -74,7 +74,7 @@ pub(crate) fn label(stream: &str) -> String {
     format!("stream:{stream}")
 }
 
-/// Returns the label of those whose definitions can work together.
+/// Returns the label of the nodes whose definitions can work together.
 pub(crate) fn shape_label(stream: &str, graph: &Graph) -> String {
     format!("stream:{stream}:{:08x}", graph.shape())
 }

@@ -1,4 +1,4 @@
-//! The form in which the status of a stream travels between nodes. Those of 0.5.0 read no other.
+//! The form in which the status of a stream travels between nodes. Nodes of 0.5.0 read no other.
 
 use serde::{Deserialize, Serialize};
 

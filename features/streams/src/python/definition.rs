@@ -69,7 +69,7 @@ impl Definition {
 }
 
 impl StreamCall {
-    /// `branches` has the places at which the unfinished ones begin.
+    /// `branches` has the places at which the unfinished branches begin.
     fn apply(&self, graph: &mut Graph, branches: &mut Vec<Fork>, code: &Arc<Code>) {
         match self {
             Self::By { key, class, kind, fields, keep } => {

@@ -55,7 +55,7 @@ impl TopicSpec {
     }
 }
 
-/// Tokens last for minutes, so no process is kept for the next one.
+/// Tokens last for minutes, so no process is kept for the next token.
 async fn token(code: &Code, number: usize) -> Result<(String, Millis), Halt> {
     let process = code.start().await?;
     let mut lines = process.call(number, "token", Vec::new(), &json!({})).await?;

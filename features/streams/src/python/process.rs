@@ -96,7 +96,7 @@ impl Code {
 
     /// Names the node that starts the processes and finds the services.
     pub(super) fn run_on(&self, node: &Node) {
-        // The first one stays.
+        // The first node stays.
         let _ = self.node.set(node.downgrade());
     }
 

@@ -57,7 +57,7 @@ struct Start {
 /// Answers a request of a Python program.
 ///
 /// # Errors
-/// Fails if the request is malformed, or a stream cannot start. The errors of one that runs are part of
+/// Fails if the request is malformed, or a stream cannot start. The errors of a stream that runs are part of
 /// the answer.
 // Boxed, so that it is compiled only in this crate.
 #[inline(never)]

@@ -1,7 +1,7 @@
 //! A keyed stage whose actors are written in Python. `python/mobula/_streams/stage.py` is the other side.
 //!
 //! The process has the live states and the timers, since a timer may fire in the round that has set it. The
-//! table here has the keys as of the last checkpoint, so that Python encodes only those that have changed.
+//! table here has the keys as of the last checkpoint, so that Python encodes only the keys that have changed.
 
 use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;

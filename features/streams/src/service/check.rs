@@ -17,7 +17,7 @@ struct Outline {
     sources: Vec<String>,
     /// By kind. The types of states in Rust are compared like all stored types, and have no fields here.
     stages: BTreeMap<String, Option<Fields>>,
-    /// The declarations of the declared ones.
+    /// The declarations of the declared stages.
     #[serde(default)]
     declared: BTreeMap<String, String>,
     /// All that a journal would note of them.

@@ -1,4 +1,5 @@
-//! One stream on one node: coordinates it if no other node does, and otherwise runs a site for that one.
+//! One stream on one node: coordinates it if no other node does, and otherwise runs a site for the coordinating
+//! node.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

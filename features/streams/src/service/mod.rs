@@ -28,7 +28,7 @@ use crate::status::StreamStatus;
 
 /// The streams that a node takes part in. Pass it to [`StreamsBuilder::streams`].
 ///
-/// All nodes that have a stream share its work. One of those that also have a journal coordinates it, and
+/// All nodes that have a stream share its work. One of the nodes that also have a journal coordinates it, and
 /// without such a node it waits. `docs/guides/streams/rust.md` begins with an example.
 #[derive(Default)]
 #[must_use]

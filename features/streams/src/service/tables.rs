@@ -84,7 +84,7 @@ fn problems(stream: &StreamStatus) -> impl Iterator<Item = StatusValue> {
     reason.chain(warnings).map(StatusValue::Warning)
 }
 
-/// Sets the gauges of a stream. Those of an earlier report become 0 once another node speaks for it.
+/// Sets the gauges of a stream. The gauges of an earlier report become 0 once another node speaks for it.
 pub(super) fn report_metrics(status: Option<StreamStatus>, reported: &mut Option<StreamStatus>) {
     match (&status, &reported) {
         (Some(status), _) => gauges(status).iter().for_each(|(gauge, value)| gauge.set(*value)),

@@ -111,8 +111,8 @@ impl Chain {
         Ok(())
     }
 
-    /// Takes the results that the steps have left for the sinks. If more follow in this round, those for files
-    /// are spooled. Other sinks take a round as a whole.
+    /// Takes the results that the steps have left for the sinks. If more follow in this round, the results for
+    /// files are spooled. Other sinks take a round as a whole.
     pub(super) fn pack_outputs(&mut self, has_more: bool) -> Result<(), Halt> {
         for (sink, results) in self.scope.outputs.iter_mut().enumerate() {
             let Some(mut results) = results.take().filter(|it| it.count() > 0) else { continue };

@@ -28,7 +28,7 @@ pub(crate) struct Plan {
     /// The watermark of the checkpoint.
     pub(crate) watermark: Millis,
     pub(crate) repairs: Repairs,
-    /// Whether stages in Rust log their calls, in order to undo one that fails.
+    /// Whether stages in Rust log their calls, in order to undo a call that fails.
     pub(crate) logs_calls: bool,
     /// The last round that the functions of sinks are known to have got.
     pub(crate) called_until: u64,
@@ -88,7 +88,7 @@ pub(crate) enum Letter {
 pub(crate) enum ReaderMsg {
     Restore(Section),
     Open,
-    /// A round, and the last one that is computed.
+    /// A round, and the last round that is computed.
     Round(Round, u64),
     /// Asks for dead letters for the events of a round that were set aside after their decoding.
     Describe(u64, Vec<Refusal>),

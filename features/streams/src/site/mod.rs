@@ -2,8 +2,8 @@
 //!
 //! A `reader` decodes partitions and holds their events until the watermark has passed them. A `worker` has
 //! some shards of every keyed stage, and a `writer` has a sink. Each has a thread of its own. When any of
-//! them ends, the coordinator ends all sites and starts new ones. After a planned restart, the old workers answer
-//! reads until the new ones are ready.
+//! them ends, the coordinator ends all sites and starts new sites. After a planned restart, the old workers
+//! answer reads until the new workers are ready.
 
 mod chain;
 mod deadlines;
@@ -40,7 +40,7 @@ use crate::limits::{REQUEST_TIMEOUT, STOP_TIMEOUT};
 
 pub(crate) struct StreamSite {
     post: Arc<Post>,
-    /// The frames of each other site that await their last one.
+    /// The frames of each other site that await the last frame.
     frames: HashMap<usize, Vec<Bytes>>,
     /// The links to the other sites, and the watch over deadlines.
     tasks: JoinSet<()>,
@@ -119,12 +119,12 @@ impl StreamSite {
 async fn stop_children(post: &Post) {
     let Some(Children { readers, workers, writers }) = post.children.get() else { return };
     if post.busy_writers.load(Ordering::Relaxed) > 0 {
-        // They must not deliver beside those of the next attempt.
+        // The writers must not deliver beside the writers of the next attempt.
         writers.values().for_each(ActorRef::kill);
     }
     let mut ends = Vec::from_iter(readers.values().map(stop));
     ends.extend(workers.values().map(stop).chain(writers.values().map(stop)));
-    // Those that are too slow end with the site.
+    // Children that are too slow end with the site.
     let _ = timeout(STOP_TIMEOUT, join_all(ends)).await;
 }
 

@@ -157,7 +157,7 @@ impl Scope {
         }
     }
 
-    /// Whether an event reaches a sink that takes those from a time on. The sinks for records that are set
+    /// Whether an event reaches a sink that takes events from a time on. The sinks for records that are set
     /// aside take all.
     #[inline]
     pub(crate) fn is_output(&self, stamp: &Stamp, from: Millis) -> bool {

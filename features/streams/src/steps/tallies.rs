@@ -13,9 +13,9 @@ use crate::batch::Batch;
 pub(crate) struct Tally {
     pub(crate) tried: u64,
     pub(crate) failed: u64,
-    /// Those that an operator has set aside do not count as failed.
+    /// Timers or results that an operator has set aside do not count as failed.
     pub(crate) skipped: u64,
-    /// Where and why the first one has failed.
+    /// Where and why the first timer or result has failed.
     pub(crate) example: Option<String>,
 }
 
@@ -26,9 +26,9 @@ pub(crate) struct Tallies {
     pub(crate) timers: u64,
     /// For each handler or step, the number of results that it has got.
     steps: Vec<u64>,
-    /// For each time that one has begun, the number of refusals before it and the index of its tally.
+    /// For each time that a handler or step has begun, the number of refusals before it and the index of its tally.
     beginnings: Vec<(usize, usize)>,
-    /// The number of those that the current piece of the round has passed.
+    /// The number of handlers and steps that the current piece of the round has passed.
     passed: usize,
 }
 

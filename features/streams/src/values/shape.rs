@@ -81,7 +81,7 @@ impl Shape {
         })
     }
 
-    /// Parquet often holds a map as a record of all keys, which has null for those that a row lacks.
+    /// Parquet often holds a map as a record of all keys, which has null for the keys that a row lacks.
     fn map_of(&self, map: &Value<'_>) -> Result<String, Misfit> {
         let mut entries = Vec::new();
         for (key, value) in map.members()?.iter().filter(|it| self.takes_null() || !it.1.is_null())

@@ -131,7 +131,7 @@ impl Value<'_> {
         number.or_else(millis).ok_or_else(|| self.unfit("finite number"))
     }
 
-    /// Returns all its digits. Tables pad a fraction with zeros, so those are left out.
+    /// Returns all its digits. Tables pad a fraction with zeros, so these zeros are left out.
     pub(super) fn decimal(&self) -> Result<String, Misfit> {
         written_out(self.plain()?).ok_or_else(|| self.unfit("decimal number"))
     }

@@ -65,7 +65,7 @@ impl<const SPAN: Millis, V: Serialize> Serialize for Tumbling<SPAN, V> {
     }
 }
 
-/// Windows that start with a value, and end `GAP` milliseconds after their last one.
+/// Windows that start with a value, and end `GAP` milliseconds after their last value.
 ///
 /// A session stays until it is closed, even if later ones open meanwhile. A late value opens its
 /// closed session again, within the [lateness](crate::Stream::lateness) of the stream, and joins two sessions

@@ -6,8 +6,9 @@
 //!   revision of that result replaces it.
 //! - **PN-3** An overdue timer closes all `Tumbling` windows with its end again, also those that have not
 //!   changed, so that a result which is made of several is whole.
-//! - **PN-4** In a stage that sends its windows once, those that a handler has sent without looking at the revision
-//!   take no further value. They are dropped as if their lateness had passed, so a restart changes nothing.
+//! - **PN-4** In a stage that sends its windows once, the windows that a handler has sent without looking at the
+//!   revision take no further value. They are dropped as if their lateness had passed, so a restart changes
+//!   nothing.
 //! - **PN-5** A window that may lack a part is closed without a result.
 
 mod stored;

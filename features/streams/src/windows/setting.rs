@@ -80,7 +80,7 @@ pub(crate) struct Findings {
     pub(crate) gap: Millis,
     /// The ends of the closed windows that have changed, and need a timer again.
     pub(crate) reopened: Vec<Millis>,
-    /// Whether a field that has closed a window has a later one, which forgetting the key would lose.
+    /// Whether a field that has closed a window has a later window, which forgetting the key would lose.
     pub(crate) has_later_window: bool,
     pub(crate) is_left_out: bool,
     /// The number of windows that were due, but lack a part.
@@ -192,7 +192,7 @@ impl Drop for Entered {
 }
 
 impl Findings {
-    /// Returns those of the handler that has just run, if there are any.
+    /// Returns the findings of the handler that has just run, if there are any.
     #[inline]
     pub(crate) fn take() -> Option<Box<Self>> {
         FINDINGS.take()

@@ -14,7 +14,7 @@ const BUCKETS: Millis = 60;
 ///
 /// The span is divided into 60 buckets, of which the empty ones take no room. A value counts at once, and
 /// until the start of its bucket is `SPAN` old: in a window of an hour, for 59 to 60 minutes. After a deploy
-/// that changes the span, the stored buckets expire by the new one.
+/// that changes the span, the stored buckets expire by the new span.
 ///
 /// # Examples
 /// ```

@@ -2,7 +2,7 @@
 //!
 //! A lease is an actor that placement starts with the demand of one task, so rights, capacity and
 //! labels apply as for any actor. It passes its tasks to an executor, which may outlive it: a task
-//! that waits for others ends its lease and keeps running. One with a device or a counter keeps its
+//! that waits for others ends its lease and keeps running. A task with a device or a counter keeps its
 //! lease, and lends out only its cores.
 
 pub(crate) mod lease;

@@ -8,7 +8,7 @@
 //! - **TO-1** Calls are sent one at a time and in the order of their numbers, so a call that waits
 //!   for an argument holds up the later ones. An unordered call joins the queue only when it has its arguments.
 //! - **TO-2** Once a call has come back, no further one is begun until all calls in flight have
-//!   finished or come back too. Those that came back are then sent before any new one. If the first
+//!   finished or come back too. The calls that came back are then sent before any new call. If the first
 //!   of them only lacked an input, the calls before it have begun. In a concurrent actor they may
 //!   wait for it, so it does not wait for them.
 //! - **TO-3** A call that may have run is sent again only if it has retries left.
@@ -18,7 +18,7 @@
 //!   The calls of a process that has ended in order still count as awaited, unless an actor has sent them to
 //!   one of `mobula.ray`. The driver is told if they alone keep their actor alive for long, and if calls end with
 //!   their actor when nobody is left to get that error.
-//! - **TO-6** A call whose result is lost keeps its number, so it runs before those that wait for that result.
+//! - **TO-6** A call whose result is lost keeps its number, so it runs before the calls that wait for that result.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

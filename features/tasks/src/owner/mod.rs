@@ -118,7 +118,7 @@ impl Owner {
         self.scheduler.has_tasks_on(lease)
     }
 
-    /// Lists a task that no node takes among the failures of this one, since no other knows of it.
+    /// Lists a task that no node takes among the failures of this node, since no other node knows of it.
     pub(crate) fn record_refusal(&self, error: &TaskError) {
         if let (TaskError::Rejected { task, why }, Some(host)) = (error, self.placer.host.upgrade())
         {

@@ -41,7 +41,7 @@ pub(crate) struct Plan {
     pub(crate) job: Option<ActorRef<JobMsg>>,
     /// Retries of a task or a call.
     pub(crate) retries: u32,
-    /// How many tasks are above this one.
+    /// How many tasks are above this task.
     pub(crate) depth: u32,
     /// How many calls the actor of a call runs at a time.
     pub(crate) concurrency: usize,

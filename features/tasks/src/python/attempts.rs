@@ -82,7 +82,7 @@ impl Attempts {
     }
 
     /// The worker says when it turns to a channel or back, so the first attempt is still the one that runs.
-    /// Returns whether that is another one now.
+    /// Returns whether that is another attempt now.
     pub(super) fn switch_to(&mut self, id: AttemptId) -> bool {
         let left = self.queued.pop_front_if(|first| first.is_channel);
         let has_left = left.is_some();

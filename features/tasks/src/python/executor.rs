@@ -53,7 +53,7 @@ pub(crate) struct Python {
     since: Instant,
     has_sent: bool,
     is_closed: bool,
-    /// Those of an actor.
+    /// The checkpoints of an actor.
     checkpoints: Option<Checkpoints>,
     /// Whether the actor is yet to send the state with which it moves.
     is_leaving: bool,

@@ -21,7 +21,7 @@ use crate::protocol::{JobMsg, exit_of};
 pub(crate) struct Jobs(Arc<Mutex<State>>);
 
 struct State {
-    /// The job of the process itself. It is the one with the id 0, unless that was replaced.
+    /// The job of the process itself. It is the job with the id 0, unless that was replaced.
     own: ActorRef<JobMsg>,
     by_id: HashMap<u64, ActorRef<JobMsg>>,
     /// Equal environments share a job, and so its workers.

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use crate::limits::{METRIC_BYTES_MAX, METRIC_SERIES_MAX};
 
-/// The name of these requests among those to features.
+/// The name of these requests among the requests to features.
 pub(super) const FEATURE: &str = "metrics";
 
 /// There is one recorder for all nodes of a program, and it never forgets a series.

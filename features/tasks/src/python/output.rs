@@ -26,7 +26,7 @@ const STDERR: char = '2';
 const KEPT_LINES_MAX: usize = 20;
 const KEPT_LINE_BYTES_MAX: usize = 500;
 
-/// The way from a worker to the terminal of its driver. Clones refer to the same one.
+/// The way from a worker to the terminal of its driver. Clones refer to the same terminal.
 #[derive(Clone)]
 pub(super) struct Terminal {
     job: ActorRef<JobMsg>,

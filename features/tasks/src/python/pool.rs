@@ -88,7 +88,7 @@ impl Pool {
     }
 
     fn take_idle(&self, key: Key, limit_bytes: u64) -> Option<Worker> {
-        // A task must not be killed for the memory that earlier ones have left in use.
+        // A task must not be killed for the memory that earlier tasks have left in use.
         let is_lean = |worker: &Worker| {
             limit_bytes == 0
                 || worker.process.measured().is_some_and(|it| it.memory_bytes() < limit_bytes / 2)

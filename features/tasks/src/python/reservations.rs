@@ -19,7 +19,7 @@ use super::options::node_with;
 use super::reserver::reserve_detached;
 use crate::protocol::{JobMsg, exit_of};
 
-/// The name of these requests among those to features.
+/// The name of these requests among the requests to features.
 pub(super) const FEATURE: &str = "reservations";
 /// How long, and after what pauses, a request is repeated while a keeper ends or moves.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);

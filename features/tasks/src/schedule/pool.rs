@@ -120,7 +120,7 @@ impl Pool {
         self.requests = self.requests.saturating_sub(1);
         self.is_probing &= on.is_none();
         match answer {
-            // Other leases have taken the tasks since this one was requested.
+            // Other leases have taken the tasks since this lease was requested.
             Answer::Granted(id, _)
                 if !self.has_waiting() && self.assigned.len() < self.leases.len() =>
             {

@@ -52,7 +52,7 @@ impl Exact {
         let keys = BTreeSet::from_iter(rewriter.sites.iter().map(|site| site.key.as_str()));
         let (mut untried, mut accepted) = (vec![Vec::from_iter(keys)], BTreeSet::new());
         let mut exact = None;
-        // Most queries take all rewrites at once. Otherwise, a bisection finds those that they take.
+        // Most queries take all rewrites at once. Otherwise, a bisection finds the rewrites that they take.
         while let Some(keys) = untried.pop().filter(|keys| !keys.is_empty()) {
             let chosen = accepted.iter().chain(&keys).copied().collect();
             let text = rewriter.rewritten(0..sql.len(), &chosen);

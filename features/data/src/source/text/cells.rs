@@ -117,7 +117,7 @@ impl Kinds {
     }
 }
 
-/// Converts the cells of a column. Those that do not fit its type become null.
+/// Converts the cells of a column. Cells that do not fit its type become null.
 pub(super) fn convert<'a>(
     cells: impl ExactSizeIterator<Item = Cell<'a>> + Clone,
     kind: &DataType,

@@ -34,7 +34,7 @@ pub(super) trait Inspector: Sync {
 /// What the pass has found in a segment.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Counted {
-    /// Including the bad ones.
+    /// Including the bad rows.
     pub(super) rows: u64,
     pub(super) has_bad_rows: bool,
     /// Whether some row has to be changed before it can be converted.

@@ -1,7 +1,7 @@
 //! Group commits on the connection for writes.
 //!
 //! Locking and comparing the row of each actor would double the server's work. A connection therefore does
-//! so only for the first commit of a run. For later ones it compares a single row, that of its node in
+//! so only for the first commit of a run. For later commits it compares a single row, that of its node in
 //! `mobula_progress`, which a trigger changes whenever an actor is taken from that node.
 
 use std::collections::HashMap;
@@ -14,7 +14,7 @@ use super::session::Session;
 use crate::store::{Batch, Commit, Written, sql};
 
 /// Appends a group of records. The row lock orders each commit before or after a takeover. A repeat that
-/// overlaps with its original fails on the primary key, and the next one finds the record.
+/// overlaps with its original fails on the primary key, and the next repeat finds the record.
 const APPEND_CHECKED: &str = "
     WITH owned AS (
         SELECT c.*, coalesce((

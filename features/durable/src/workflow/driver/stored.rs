@@ -19,7 +19,7 @@ impl WorkflowDriver<'_> {
     pub(super) async fn read_all_stored(&mut self) -> Result<(), Halt> {
         loop {
             // Staged statements may delete messages that have just been read, and reading again before the
-            // commit would apply those twice.
+            // commit would apply the messages twice.
             if self.run.has_staged() {
                 self.save().await?;
             }
@@ -168,7 +168,7 @@ impl WorkflowDriver<'_> {
         self.execution.changed.notify_waiters();
     }
 
-    /// Hands an operator's output to the code. One that has to wait stays in the journal.
+    /// Hands an operator's output to the code. An output that has to wait stays in the journal.
     fn propose(&mut self, message: &Stored, proposal: Proposal) {
         let mut state = self.execution.state();
         let is_correction = state.history.progress(proposal.step).result.is_some();

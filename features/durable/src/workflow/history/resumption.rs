@@ -9,7 +9,7 @@ use crate::workflow::format::{Amounts, Command, Operation, Retried, StepError};
 use crate::workflow::notes::CANCELLED_ON_REQUEST;
 
 /// Begins the patch of the step with which a graph is left. A number and a colon follow, and then the name of the
-/// map with its checkpoints, if those are kept only for a retry.
+/// map with its checkpoints, if the checkpoints are kept only for a retry.
 const LEFT_GRAPH: &str = "mobula.left graph ";
 /// The patch and the name of the step with which a graph looks for a call in doubt.
 const CHECK_OF_GRAPH: (&str, &str) = ("mobula.langgraph-once", "check graph");
@@ -47,7 +47,7 @@ impl History {
         Ok(Retried { since, steps: steps.map(|(step, _)| *step).collect() })
     }
 
-    /// Returns the command for a retry. Earlier releases know the first one, which reaches fewer failures.
+    /// Returns the command for a retry. Earlier releases know `Settle`, which reaches fewer failures.
     pub(crate) fn retry_command(&self, retried: &Retried) -> Command {
         let has_child = retried.steps.iter().any(|step| self.progress(*step).child.is_some());
         match self.failed_step().filter(|_| !has_child) {

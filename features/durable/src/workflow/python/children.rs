@@ -77,7 +77,8 @@ impl Step<'_> {
     }
 }
 
-/// Whether a workflow is stuck, or waits for a descendant that is. One with unread messages may yet end by itself.
+/// Whether a workflow is stuck, or waits for a descendant that is. A workflow with unread messages may yet end by
+/// itself.
 async fn needs_operator(runtime: Arc<Runtime>, workflow: Name) -> bool {
     let mut unchecked = vec![workflow];
     while let Some(workflow) = unchecked.pop() {

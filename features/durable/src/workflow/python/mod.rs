@@ -11,8 +11,9 @@
 //!   would no longer receive.
 //! - **FC-4** The end of a process has the effect that the end of the node would have on its workflows.
 //!   Code that keeps ending its process continues alone in a spare one.
-//! - **FC-5** Signals are delivered in the order in which they were stored, and a timer ends between those
-//!   that were stored before and after its deadline. This also holds after an outage, when all are due.
+//! - **FC-5** Signals are delivered in the order in which they were stored, and a timer ends between the
+//!   signals that were stored before and after its deadline. This also holds after an outage, when all are
+//!   due.
 
 mod bodies;
 mod children;

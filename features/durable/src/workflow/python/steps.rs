@@ -101,8 +101,8 @@ impl<'a> OpenSteps<'a> {
         execution.state().open_steps = self.active();
     }
 
-    /// Withdraws steps that the code no longer waits for. Only the code of earlier releases leaves one that owes
-    /// its outcome.
+    /// Withdraws steps that the code no longer waits for. Only the code of earlier releases leaves a step that
+    /// owes its outcome.
     pub(super) fn abandon(&mut self, steps: &[u32]) {
         self.withdraw(steps);
         for step in steps.iter().filter(|step| self.open.get(step).is_some_and(|it| it.has_body)) {
@@ -112,7 +112,7 @@ impl<'a> OpenSteps<'a> {
         }
     }
 
-    /// Cancels steps. Those that may have had their effect stay open until they have their outcome (DSO-1).
+    /// Cancels steps. Steps that may have had their effect stay open until they have their outcome (DSO-1).
     pub(super) fn withdraw(&mut self, steps: &[u32]) {
         for &step in steps {
             let progress = self.execution.state().history.progress(step);
@@ -159,7 +159,7 @@ impl<'a> OpenSteps<'a> {
     }
 
     /// Runs the open steps until something is due, given the number of events that the code has got.
-    /// The driver polls this after each change of the history, so those need no waker.
+    /// The driver polls this after each change of the history, so such changes need no waker.
     pub(super) async fn advance(&mut self, told: usize) -> Due {
         poll_fn(|cx| {
             while self.due(told).is_none() {

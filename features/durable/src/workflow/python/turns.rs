@@ -50,7 +50,7 @@ pub(super) struct Turns<'a> {
     /// The number of steps that it has reached.
     reached: u32,
     abandoned: HashSet<u32>,
-    /// Whether an earlier run has got all of those events too.
+    /// Whether an earlier run has got all the `told` events too.
     is_replaying: bool,
 }
 

@@ -139,7 +139,7 @@ impl Launcher {
             }
             release.clone_from(new);
         }
-        // The autoscaler adds new ones if they are needed.
+        // The autoscaler adds new nodes if they are needed.
         for added in running.iter().filter(|name| !name.starts_with("node-")) {
             self.stop_one(added).await;
         }

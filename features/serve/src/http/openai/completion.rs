@@ -21,7 +21,7 @@ use crate::http::json_text;
 const WHOLE_BYTES_MAX: usize = 16 << 20;
 
 pub(super) struct Completion<M: Send + 'static, Item> {
-    /// `None` after the last one.
+    /// `None` after the last item.
     items: Option<ServiceStream<M, Item>>,
     convert: fn(Item) -> ChatItem,
     filter: StopFilter,

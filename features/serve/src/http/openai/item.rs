@@ -16,7 +16,7 @@ pub enum ChatItem {
         arguments: String,
     },
     /// The numbers of tokens, without which the answer has no `usage`. Send it first, since the route
-    /// may end the stream at any text. A later one replaces it.
+    /// may end the stream at any text. A later `Usage` replaces it.
     Usage {
         /// The tokens of the prompt.
         prompt_tokens: u32,

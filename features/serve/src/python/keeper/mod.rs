@@ -1,8 +1,8 @@
 //! The part of a node that has the services of scripts.
 //!
 //! An ordinary service is kept by the node of its script. A detached one is kept by all lasting nodes:
-//! one controls it and copies its versions to the others, also to those that join later. They are its
-//! standbys, and each has a listener. A [declared](super::declared) one is kept only by the nodes that declare it.
+//! one controls it and copies its versions to the others, also to the nodes that join later. They are its
+//! standbys, and each has a listener. A [declared](super::declared) service is kept only by the nodes that declare it.
 //! [`kept`] is one such service, and [`nodes`] finds the right keeper.
 
 mod kept;
@@ -163,7 +163,7 @@ impl ServiceKeeper {
 
     async fn start_detached(&self, plan: &str, code: Code) -> Result<String, Fault> {
         let (mut plan, node): (Plan, _) = (serde_json::from_str(plan)?, self.node()?);
-        // The others would take the copies of this service for those of the running one.
+        // The others would take the copies of this service for those of the running service.
         if nodes::controller_of(&node, &plan.name).await.is_some() && self.get(&plan.name).is_none()
         {
             return Err(name_taken(&plan.name));

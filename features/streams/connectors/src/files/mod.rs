@@ -52,8 +52,9 @@ fn require_local(path: &Path) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Implements [`Input::version`](crate::Input::version) for a file or a folder. One that has changed within the
-/// last second may not be complete. What is neither, such as a pattern, is read again once a minute.
+/// Implements [`Input::version`](crate::Input::version) for a file or a folder. A file or folder that has
+/// changed within the last second may not be complete. What is neither, such as a pattern, is read again once a
+/// minute.
 pub(crate) fn content_version(path: &Path) -> Option<u64> {
     let Ok(own) = fs::metadata(path) else { return Some(periods_of(Duration::from_secs(60))) };
     let entries = fs::read_dir(path).into_iter().flatten().flatten();

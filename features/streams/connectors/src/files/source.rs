@@ -17,7 +17,7 @@ use crate::{Fetched, Input, Locator, Outcome, Position, Reader, Record, Rest, un
 
 /// A reader that never ends can locate the records of so many files.
 const LOCATED_FILES_MAX: usize = 100_000;
-/// After a restart, it can locate those of so many files before the current one.
+/// After a restart, it can locate the records of so many files before the current file.
 const RECENT_FILES_MAX: usize = 8;
 
 /// A file or a folder with a record on each line.
@@ -35,9 +35,9 @@ struct Place {
     /// The name within the folder, if the source is one.
     file: String,
     mark: Mark,
-    /// Shows whether the next file is the same one under another name.
+    /// Shows whether the next file is the same file under another name.
     version: (u64, u64),
-    /// The lines that have been read of all files, and of those before this one.
+    /// The lines that have been read of all files, and of the files before this file.
     lines: u64,
     lines_before: u64,
     /// Whether the file was known to have further lines.
@@ -218,7 +218,7 @@ impl LinesReader {
         }
     }
 
-    /// Returns `None` if there are new ones.
+    /// Returns `None` if there are new files.
     fn look_for_files(&mut self) -> Result<Option<Rest>, Fault> {
         let mut rest = match self.input.follows {
             true if self.lines.as_ref().is_some_and(Lines::is_being_written) => Rest::More,

@@ -26,7 +26,8 @@ fn continues(stream: &Info, earlier: &str) -> bool {
     let numbers: Vec<i128> = earlier.split_whitespace().filter_map(|it| it.parse().ok()).collect();
     match numbers[..] {
         [former, ..] if former == created => true,
-        // It still has a message that it had then, or it has gone on counting while those expired.
+        // It still has a message that it had then, or it has gone on counting while its messages of that time
+        // expired.
         [_, sequence @ (1..), time] => {
             has_message_from(time) || i128::from(state.first_sequence) > sequence
         }

@@ -48,7 +48,7 @@ pub(super) struct Puller {
     batches: Sender<Result<Batch, Fault>>,
     /// The sequence number after the last record.
     next: Option<u64>,
-    /// The first sequence number whose expiry would be a loss. It also passes those of other subjects.
+    /// The first sequence number whose expiry would be a loss. It also passes the messages of other subjects.
     needed: Option<u64>,
     /// See [`Batch::passed`].
     passed: Option<u64>,

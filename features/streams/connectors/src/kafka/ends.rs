@@ -1,8 +1,8 @@
 //! Keeps asking the leaders where their partitions end.
 //!
 //! librdkafka reports the end of a partition once, and is then silent whether the broker is idle or gone. A
-//! reader of committed records is also not told of those behind an open transaction. So another client asks
-//! for the high watermarks.
+//! reader of committed records is also not told of the records behind an open transaction. So another client
+//! asks for the high watermarks.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -87,7 +87,7 @@ impl Ends {
         self.known.lock().ends.get(&partition).copied()
     }
 
-    /// Whether the topic has got partitions since the watch began. No reader has those yet.
+    /// Whether the topic has got partitions since the watch began. No reader has the new partitions yet.
     pub(super) fn has_grown(&self) -> bool {
         self.known.lock().has_grown
     }

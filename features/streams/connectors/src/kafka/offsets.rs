@@ -102,7 +102,8 @@ pub(super) fn positions(topic: &Topic, start: &Start) -> Result<Vec<(u32, Positi
 }
 
 /// Implements [`Input::complete_from`](crate::Input::complete_from). The client gives no timestamp with an offset,
-/// so this searches for the last time that leads to the first record of a partition which has lost earlier ones.
+/// so this searches for the last time that leads to the first record of a partition which has lost earlier
+/// records.
 pub(super) fn complete_from(topic: &Topic, time: i64) -> Result<i64, Fault> {
     let inquiry = Inquiry::open(topic, &[COMMITTED])?;
     let mut firsts = inquiry.list(Offset::Beginning)?;
@@ -123,7 +124,7 @@ pub(super) fn complete_from(topic: &Topic, time: i64) -> Result<i64, Fault> {
 }
 
 /// Implements [`Input::identify`](crate::Input::identify). A copy of the topic in another cluster has another id
-/// but may have the same offsets, so those decide there.
+/// but may have the same offsets, so the offsets decide there.
 pub(super) fn identify(topic: &Topic, earlier: Option<String>) -> Result<Option<String>, Fault> {
     let inquiry = Inquiry::open(&topic.with_id(), &[COMMITTED])?;
     let ids = inquiry.ids();
@@ -174,7 +175,7 @@ pub(super) fn list(
     offsets_in(&consumer.offsets_for_times(list, timeout)?)
 }
 
-/// Returns an error with its remedy. `silence` replaces one that only says that no answer has come.
+/// Returns an error with its remedy. `silence` replaces an error that only says that no answer has come.
 pub(super) fn described_or(error: &KafkaError, silence: &str) -> String {
     match error.rdkafka_error_code() {
         Some(

@@ -96,8 +96,9 @@ pub(super) fn load(
 /// Adds the progress to the open transaction. A timeout is a [`KafkaError::ConsumerCommit`].
 ///
 /// librdkafka ignores the timeout of this call while it waits for the group's coordinator. Once that broker has
-/// been down, it waits for a connection that it has given up, until any other one opens or closes. So the call
-/// has a thread of its own, which ends with the producer at the latest when a broker closes an idle connection.
+/// been down, it waits for a connection that it has given up, until any other connection opens or closes. So
+/// the call has a thread of its own, which ends with the producer at the latest when a broker closes an idle
+/// connection.
 pub(super) fn store(
     producer: &KafkaProducer,
     group: &Arc<ConsumerGroupMetadata>,

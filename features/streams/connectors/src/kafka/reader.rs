@@ -70,7 +70,7 @@ impl KafkaReader {
         let end = self.ends.of(partition);
         // The first position of a new partition needs the end of its backlog.
         let is_ready = end.is_some() || lane.backlog_end.is_some();
-        // Further records would move event time past those in partitions that nobody reads yet.
+        // Further records would move event time past the records in partitions that nobody reads yet.
         let has_grown = self.ends.has_grown();
         let limit = if is_ready && !has_grown { limit } else { 0 };
         let records = lane.take(queue, &self.session.consumer, limit);

@@ -2,7 +2,7 @@
 //!
 //! The last round of the last whole load is stored as the offset of partition 0 in the group
 //! `mobula:STREAM:TOPIC`, and a [`Partial`] load as its metadata. The same name is the transactional id, so a
-//! new writer fences all earlier ones.
+//! new writer fences all earlier writers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -126,14 +126,15 @@ impl KafkaWriter {
         }
     }
 
-    /// Sends the items from an index on until the transaction is old. Returns the index after the last one.
+    /// Sends the items from an index on until the transaction is old. Returns the index after the last item
+    /// sent.
     fn fill_transaction(&mut self, items: &[Item], mut next: usize) -> KafkaResult<usize> {
         let (began, age_max) = (Instant::now(), TRANSACTION_AGE.min(self.timeout / 8));
         while next < items.len() && began.elapsed() < age_max {
             let (sent_at, mut bytes) = (Instant::now(), 0);
             while let Some(item) = items.get(next).filter(|_| bytes < self.window_bytes) {
                 self.send(item, next)?;
-                // The constant stands for the fields of a record, and keeps empty ones from being free.
+                // The constant stands for the fields of a record, and keeps empty records from being free.
                 (next, bytes) = (next + 1, bytes + size(item) + 16);
             }
             self.flush()?;

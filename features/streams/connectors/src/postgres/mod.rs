@@ -248,7 +248,7 @@ impl PostgresWriter {
     }
 
     /// Halves the items in a transaction that is never committed. A half that is accepted stays in it,
-    /// because a later row may collide with one of those.
+    /// because a later row may collide with one of its rows.
     async fn first_refused(
         &self,
         items: &[Change<'_>],

@@ -68,7 +68,7 @@ impl Converter {
         Ok(self.previous.iter().filter(is_new).map(|field| field.name().clone()).collect())
     }
 
-    /// Copies a file with the columns of the last one. This fails if a value does not fit them.
+    /// Copies a file with the columns of the last file. This fails if a value does not fit them.
     pub(crate) fn widen(&self, earlier: File, target: &File) -> Result<(), Fault> {
         let mut writer = TableWriter::new(target, &self.previous)?;
         for rows in ParquetRecordBatchReaderBuilder::try_new(earlier)?.build()? {

@@ -3,8 +3,8 @@
 //! Positions, rounds and the keys of effects name a source by its *slot*.
 //!
 //! - **SY-1** A source keeps its slot wherever it stands in the definition.
-//! - **SY-2** A slot is never used again. A source that is reset gets a new one, so its old positions no longer
-//!   count, and its effects have new keys.
+//! - **SY-2** A slot is never used again. A source that is reset gets a new slot, so its old positions no
+//!   longer count, and its effects have new keys.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -50,7 +50,8 @@ impl Store {
         }
     }
 
-    /// Notes which side of each join the sources feed, and refuses a definition in which one has changed sides.
+    /// Notes which side of each join the sources feed, and refuses a definition in which a source has changed
+    /// sides.
     pub(super) fn meet_sides(&mut self, graph: &Graph) -> Result<(), Halt> {
         let History { sides, kinds, last_round, .. } = &mut self.history;
         sides.retain(|kind, _| *last_round > 0 && kinds.contains(kind));
@@ -111,7 +112,7 @@ impl Store {
     /// Gives the sources of a definition their slots, and asks each what only its server knows.
     pub(super) async fn meet_sources(&mut self, stream: &str, graph: &Graph) -> Result<(), Halt> {
         let (slots, history) = (self.slots(graph), &mut self.history);
-        // One that has had no records leaves without an operator.
+        // A source that has had no records leaves without an operator.
         for (slot, name) in (0..).zip(&mut history.sources).skip(history.sources_read) {
             if !slots.contains(&slot) {
                 name.clear();
@@ -173,8 +174,8 @@ impl Store {
         self.save().await
     }
 
-    /// Removes a slot from the recorded rounds, counts its records in those and the ones that wait in the
-    /// checkpoint as left out, and returns its positions there.
+    /// Removes a slot from the recorded rounds, counts its records in those rounds and the records that wait in
+    /// the checkpoint as left out, and returns its positions there.
     async fn leave_slot(&mut self, slot: u16) -> Result<Vec<(u16, Position)>, Halt> {
         let (mut positions, mut waiting) = (Vec::new(), 0);
         for section in self.latest_sections().await? {
@@ -207,7 +208,7 @@ impl Store {
     }
 }
 
-/// Returns the names in the slots up to the last one that has had records.
+/// Returns the names in the slots up to the last slot that has had records.
 fn read_sources(history: &History) -> &[String] {
     history.sources.get(..history.sources_read).unwrap_or(&history.sources)
 }

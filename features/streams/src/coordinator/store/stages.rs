@@ -50,8 +50,8 @@ impl Store {
         Ok(())
     }
 
-    /// Notes the fields of each state, and warns of those that a deploy has added. A window can tell that it is
-    /// partial only if it is created while the state of its key is read (PN-5).
+    /// Notes the fields of each state, and warns of the fields that a deploy has added. A window can tell that
+    /// it is partial only if it is created while the state of its key is read (PN-5).
     pub(super) fn meet_fields(&mut self, stream: &str, graph: &Graph) {
         let history = &mut self.history;
         for stage in graph.stages.iter().filter(|stage| stage.declaration().is_none()) {
@@ -71,9 +71,9 @@ impl Store {
         }
     }
 
-    /// Notes the stages of a definition. One that a deploy has added begins at the checkpoint, and the results
-    /// that could no longer be revised correctly become final (DQ-4). One that has lost an earlier stage lacks
-    /// what that has held.
+    /// Notes the stages of a definition. A stage that a deploy has added begins at the checkpoint, and the
+    /// results that could no longer be revised correctly become final (DQ-4). A stage that has lost an earlier
+    /// stage lacks what that has held.
     pub(super) fn meet_stages(&mut self, graph: &Graph) {
         let history = &mut self.history;
         let Tick { watermark, ends_early, .. } = history.checkpoint.tick;

@@ -217,8 +217,8 @@ fn missed_until(graph: &Graph, time: Millis) -> Option<Millis> {
 
 /// Returns where a rewound stream begins. History before `then` is read whole.
 ///
-/// A broker finds records by its own timestamps, and the time in an event may be ahead of those. So a source
-/// whose events state their time begins earlier, and its readers drop the events from before the time.
+/// A broker finds records by its own timestamps, and the time in an event may be ahead of these timestamps. So
+/// a source whose events state their time begins earlier, and its readers drop the events from before the time.
 async fn starts_at(graph: &Graph, time: Millis) -> Result<Beginning, StreamError> {
     let mut beginning = Beginning { starts: Starts::new(), early: Vec::new(), complete_from: time };
     let live = graph.sources.iter().enumerate().filter(|(_, it)| it.timing.span.end == Millis::MAX);

@@ -87,7 +87,7 @@ pub(super) enum Cell {
     States(Vec<String>),
 }
 
-/// The partition, the offset and the path of an event, which order those of the same time. The results of earlier
+/// The partition, the offset and the path of an event, which order the events of the same time. The results of earlier
 /// windows have none, and are in the order of their JSON.
 type Source = ((u16, u16), u64, Vec<u8>);
 
@@ -341,7 +341,7 @@ impl Cell {
             (Self::Distinct(own), Self::Distinct(other)) => own.extend(other.iter().cloned()),
             (Self::Timed(own), Self::Timed(other)) => own.extend_from_slice(other),
             (Self::States(own), Self::States(other)) => own.extend_from_slice(other),
-            // The other one is empty, since both are of one column.
+            // The other cell is empty, since both are of one column.
             _ => {}
         }
     }

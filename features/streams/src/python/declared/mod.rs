@@ -59,7 +59,7 @@ pub(super) enum DeclaredCall {
     Changes,
     /// The digest that release 0.5.0 has of the functions that the results of the last stage pass.
     Version(String),
-    /// A digest of those that they have passed so far.
+    /// A digest of the functions that the results have passed so far.
     Way(String),
     /// The name of a column of the user's own in the last stage, and a digest of its class.
     OwnColumn(String, String),

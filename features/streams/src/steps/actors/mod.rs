@@ -5,7 +5,7 @@
 //! in the same round, so it is never stored.
 //!
 //! - **AT-1** Before an event is handled, all timers of its key up to and including its time have fired.
-//! - **AT-2** After the end of the input, the timers of a key set further ones only if that comes to an end.
+//! - **AT-2** After the end of the input, the timers of a key set further timers only if that comes to an end.
 //! - **AT-3** A late event takes no timer away from an open window of its key.
 //! - **AT-4** A late event for a final window does not fire its timer again, and brings a forgotten key back only
 //!   for another timer or window.

@@ -34,7 +34,7 @@ impl<A: StreamActor> KeyedActors<A> {
                 Order::CancelWake(time) if time <= call.stamp.time => {
                     self.overdue.remove(&(self.ctx.key.clone(), time));
                 }
-                // In time, this would have happened before the events that have set those timers.
+                // In time, this would have happened before the events that have set the key's timers.
                 Order::Forget if call.is_overdue() && self.has_timers() => {}
                 Order::Forget => {
                     self.forget(findings);

@@ -1,7 +1,7 @@
 //! Undoes what a failed handler has done to its state. `python/mobula/_streams/undo.py` does the same.
 //!
 //! Copying a state before each call would cost more than most handlers. So the stage logs the calls that succeed,
-//! and after a failure repeats those of that key on its last snapshot. Each checkpoint is a snapshot.
+//! and after a failure repeats the calls of that key on its last snapshot. Each checkpoint is a snapshot.
 //!
 //! Even that log costs a tenth of the speed or more. A stream with a journal therefore begins without it. At its first
 //! failure it starts again from its checkpoint, and keeps the log from then on.

@@ -66,7 +66,7 @@ impl Address {
         })
     }
 
-    /// Returns the address of the actor that has the name now, or else this one.
+    /// Returns the address of the actor that has the name now, or else this address.
     pub(crate) async fn renewed(self, owner: &Owner) -> Self {
         detached::find(owner, &self.name, None).await.ok().flatten().unwrap_or(self)
     }

@@ -274,7 +274,7 @@ impl ChildEnds {
         }
     }
 
-    /// Tells the callers of the other children why the supervisor may now end those.
+    /// Tells the callers of the other children why the supervisor may now end those children.
     fn crashed(&self, index: usize, crash: String) {
         let crash = Arc::new(crash);
         for (other, location) in self.locations.iter().enumerate() {
@@ -282,7 +282,7 @@ impl ChildEnds {
         }
     }
 
-    /// Asks the other members of a group to move after one has. If that one moved only because it was
+    /// Asks the other members of a group to move after one has. If that member moved only because it was
     /// asked here, nothing happens, or the members would chase each other forever.
     fn moved(&self, index: usize, epoch: Epoch) {
         if *self.moves[index].borrow() == epoch {

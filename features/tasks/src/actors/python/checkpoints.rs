@@ -25,7 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Sends a checkpoint to the supervisor, as the result of `Context::keeper` does.
 pub(super) type Keep = Box<dyn Fn(u64, Bytes, Box<dyn FnOnce() + Send>) + Send + Sync>;
 
-/// The states of a run are numbered from 1. Of those that wait, only the newest is stored.
+/// The states of a run are numbered from 1. Of the states that wait, only the newest is stored.
 pub(crate) struct Checkpoints {
     newest: watch::Sender<(u64, Value)>,
     outcomes: mpsc::UnboundedReceiver<(u64, Result<(), TaskError>)>,

@@ -135,7 +135,7 @@ impl PythonActor {
     fn join(&self, reply: Reply<Answered<Joined>>) {
         let (mut constructed, lease) = (self.constructed.clone(), self.lease.clone());
         Handle::current().spawn_boxed(async move {
-            // If the run ends first, the caller asks the next one.
+            // If the run ends first, the caller asks the next run.
             let outcome = constructed.wait_for(Option::is_some).await.map(|it| it.clone());
             match outcome {
                 Ok(Some(Ok(()))) => reply.send(Joined::Run(lease.node, lease.secret).into()),

@@ -52,7 +52,7 @@ const KEY_INPUT: usize = 2;
 /// The name of the reminder that deletes a key.
 const EXPIRY: &str = "expiry";
 
-/// How long a key without an instance stays to return the calls behind one that has lacked an input.
+/// How long a key without an instance stays to return the calls behind a call that has lacked an input.
 const BROKEN_LINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a key in memory refuses a call. Routers compare this text, so only callers of release 0.5.0 see it.
@@ -304,7 +304,7 @@ async fn answer_in(finished: &Finished) -> Result<Vec<u8>, TaskError> {
     Ok(result.read().await?.to_vec())
 }
 
-/// Runs a call in the process of its job. One that did not begin there is repeated here, so that no later
+/// Runs a call in the process of its job. A call that did not begin there is repeated here, so that no later
 /// call of the key overtakes it.
 async fn run(
     service: &ActorService,

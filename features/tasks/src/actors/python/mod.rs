@@ -8,8 +8,8 @@
 //!
 //! Invariants:
 //! - **PA-1** The calls of one handle start in order, also across restarts and moves. Each run has a
-//!   secret of its own, and returns the calls that carry another one. It also returns those that follow
-//!   a call with a lost input in its [`line`](crate::line).
+//!   secret of its own, and returns the calls that carry another secret. It also returns the calls that
+//!   follow a call with a lost input in its [`line`](crate::line).
 //! - **PA-2** A call that asks for it is answered only once a state that includes it is stored.
 //! - **PA-3** A run that moves finishes the calls that it has begun, and stores its state before it ends.
 

@@ -45,7 +45,7 @@ pub(crate) struct ActorService {
 pub(crate) enum HostedKeys {
     None,
     InMemory,
-    /// Those in the journal too.
+    /// The keys in the journal too.
     All,
 }
 

@@ -51,7 +51,7 @@ fn variant(parts: &mut impl Iterator<Item = Part>) -> Option<Variant> {
     })
 }
 
-/// Returns the next part, and skips those in it.
+/// Returns the next part, and skips the parts in it.
 fn subtree(parts: &mut impl Iterator<Item = Part>) -> Option<Part> {
     let root = parts.next()?;
     let mut left = root.parts;

@@ -20,8 +20,8 @@ protocol!(SharedKeyMsg = "mobula.code.key/1");
 pub(crate) fn describe(program: &mut Description, has_journal: bool, has_switched: bool) {
     // Two programs that share no subject are not compared.
     program.messages::<SharedKeyMsg>(&format!("keyed {}", InMemory::NAME));
-    // A program fails the check if it lacks a stored type. So a running node has this one after a switch, and
-    // a new program has it if it can serve those keys.
+    // A program fails the check if it lacks a stored type. So a running node has this type after a switch,
+    // and a new program has it if it can serve those keys.
     let is_running = program.search_deadline().is_some();
     if has_switched || (has_journal && !is_running) {
         program.stored::<()>("keyed Python classes in the journal");

@@ -36,7 +36,7 @@ use crate::limits::{
 };
 use crate::protocol::{REJOIN_PAUSE, is_permanent};
 
-/// The key of the register. Those of classes have a slash.
+/// The key of the register. The keys of classes have a slash.
 const REGISTER: &str = "classes";
 
 pub(super) const NO_JOURNAL: &str = "its keys belong in a journal, but no lasting node has one: start the \
@@ -58,7 +58,7 @@ pub(crate) struct Switches {
 pub(crate) enum SwitchRequest {
     /// Announces a class, and waits a moment for its keys to move.
     Begin(String, Reply<Result<(), String>>),
-    /// Tells another host what this one knows, and returns what that one knows.
+    /// Tells another host what this host knows, and returns what the other host knows.
     Exchange(Classes, Reply<Classes>),
     List(Reply<Classes>),
 }

@@ -1,6 +1,6 @@
 //! Moves one key from memory into the journal, after its class has [switched](super::switch).
 //!
-//! Only the key in the journal waits for the other one, which no longer changes (PJ-2).
+//! Only the key in the journal waits for the key in memory, which no longer changes (PJ-2).
 //!
 //! Invariants:
 //! - **PT-1** Until all keys of its class have moved, a key in the journal that has no state first takes that of the
