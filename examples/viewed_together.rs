@@ -50,7 +50,7 @@ impl StreamActor for Visit {
     }
 }
 
-/// How often other items were viewed together with this one. A visit counts half after a week.
+/// How often other items were viewed together with this item. A visit counts half after a week.
 #[derive(Default, Serialize, Deserialize)]
 struct Item {
     neighbours: BTreeMap<String, Decayed<{ 7 * DAY }>>,

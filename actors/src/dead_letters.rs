@@ -93,7 +93,7 @@ impl Engine {
         self.attached::<Office>().records().count
     }
 
-    /// Returns the latest dead letters, the newest first. Equal ones in a row are added up.
+    /// Returns the latest dead letters, the newest first. Equal letters in a row are added up.
     #[must_use]
     pub fn recent_dead_letters(&self) -> Vec<DeadLetter> {
         self.attached::<Office>().records().recent.iter().rev().cloned().collect()

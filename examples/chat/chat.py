@@ -70,7 +70,7 @@ class Chat:
         return prompt
 
     def _inputs(self, prompt: Any) -> tuple[dict[str, Any], str]:
-        """The inputs for the first token, and the name of the one that takes each further token."""
+        """The inputs for the first token, and the name of the input that takes each further token."""
         if not self.has_encoder:
             return {"input_ids": prompt}, "input_ids"
         start = torch.tensor([[self.model.config.decoder_start_token_id]])

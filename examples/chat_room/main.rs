@@ -27,7 +27,7 @@ struct Line {
 #[serde(rename_all = "lowercase")]
 enum Event {
     Line(Line),
-    /// All nodes have this line of the page's own, so the death of this one cannot lose it.
+    /// All nodes have this line of the page's own, so the death of this node cannot lose it.
     Sent(String),
     /// Names, and whether each has joined or left.
     Presence(Vec<(String, bool)>),

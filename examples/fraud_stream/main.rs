@@ -1,5 +1,6 @@
-//! Predicts negative ratings between traders: trains XGBoost on those before 2014, and scores the rest
-//! as a stream. `docs/guides/streams/rust.md` shows how to run it on three nodes and kill one.
+//! Predicts negative ratings between traders: trains XGBoost on the ratings before 2014, and scores
+//! the rest as a stream. `docs/guides/streams/rust.md` shows how to run it on three nodes and kill
+//! one.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

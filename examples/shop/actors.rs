@@ -60,7 +60,7 @@ impl Actor for Payments {
     }
 }
 
-/// Takes longer for an order than the next one takes to arrive.
+/// Takes longer for an order than the next order takes to arrive.
 pub(crate) struct Mailer;
 kind!(Mailer = "shop.mailer");
 

@@ -28,7 +28,7 @@ def accuracy(params: dict[str, Any]) -> Iterator[float]:
 def search(fuse: str) -> list[list[float]]:
     space = {"alpha": mobula.loguniform(1e-6, 1), "penalty": ["l1", "l2"], "fuse": fuse}
     # Which trials ASHA stops depends on their order, so the two searches are equal only in sequence.
-    # A trial changes no module, so the next one can use its process, which has imported scikit-learn.
+    # A trial changes no module, so the next trial can use its process, which has imported scikit-learn.
     best, trials = mobula.sweep(
         accuracy, space, trials=20, maximize=True, stop=mobula.Asha(), parallel=1, reuse_processes=True
     )

@@ -1,6 +1,6 @@
 """The build backend. It decides where the program `mobula` in a wheel comes from.
 
-- `MOBULA_BINARY` names one that is already built, or is empty for a wheel without the program.
+- `MOBULA_BINARY` names a program that is already built, or is empty for a wheel without the program.
 - Otherwise maturin builds it, if cargo and the sources are there. `mobula_cargo` says with which features.
 - Otherwise the wheel has none, and the package takes `mobula` from PATH. A source package
   refuses this, because pip would keep that wheel and install it again once cargo is there.

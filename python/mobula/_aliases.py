@@ -51,7 +51,7 @@ class Aliases:
         if name in PICKLED_AS and (spec := PathFinder.find_spec(name, path)):
             spec.loader = RenamingLoader(spec.loader)  # type: ignore[assignment]
             return spec
-        # A loader needs no base class, and importing that one would slow every start down.
+        # A loader needs no base class, and importing that class would slow every start down.
         return ModuleSpec(name, self) if name in MOVED else None  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> None:

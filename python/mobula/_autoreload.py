@@ -39,7 +39,7 @@ def _followed(patch: Patch) -> Patch:
     def followed(patcher: Any, module: ModuleType) -> bool:
         # A patch would miss the class or the values inside these, so such a module is reloaded in full.
         if any(map(_is_decorated, list(vars(module).values()))) or not patch(patcher, module):
-            # IPython must not take the text that it has for the one that is now loaded.
+            # IPython must not take the text that it has for the text that is now loaded.
             getattr(patcher, "source_by_modname", {}).pop(module.__name__, None)
             return False
         from ._runtime import sources

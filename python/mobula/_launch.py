@@ -12,7 +12,7 @@ from types import FrameType, ModuleType
 
 STANDARD_LIBRARY = os.path.dirname(os.__file__)
 PACKAGE = os.path.dirname(__file__)
-# By this variable, the node finds the processes that this one has started, and ends them with it (PL-4).
+# By this variable, the node finds the processes that this process has started, and ends them with it (PL-4).
 MARK = "MOBULA_WORKER"
 IMPORT_SYSTEM = ("importlib", "_frozen_importlib")
 

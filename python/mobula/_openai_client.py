@@ -48,7 +48,10 @@ class ModelServer(NamedTuple):
         return kind(parts.netloc.rpartition("@")[2], timeout=timeout)
 
     def post(self, connection: HTTPConnection, body: bytes, affinity_key: str) -> HTTPResponse:
-        """Sends one request. A pool of Mobula sends those with the same affinity key to the same replica."""
+        """Sends one request.
+
+        A pool of Mobula sends requests with the same affinity key to the same replica.
+        """
         parts = urlsplit(self.url)
         query = f"?{parts.query}" if parts.query else ""
         headers = {"Content-Type": "application/json", "X-Affinity-Key": affinity_key}

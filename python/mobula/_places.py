@@ -51,7 +51,7 @@ def failing_to(action: str, place: Place) -> Iterator[None]:
 
 
 class Turn:
-    """Stands in for a lock. A run that has ended writes no more, so only one that overlaps is reported."""
+    """Stands in for a lock. A run that has ended writes no more, so only a run that overlaps is reported."""
 
     def __init__(self, place: Place) -> None:
         self.place, self.token, self.is_noted = place, os.urandom(16).hex().encode(), False

@@ -144,7 +144,7 @@ def host_id() -> str:
 
 
 def process_group() -> set[int]:
-    """Returns the living processes of this one's group."""
+    """Returns the living processes of this process's group."""
     group, members = os.getpgrp(), set()
     if IS_PORTABLE:
         import subprocess

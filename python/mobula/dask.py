@@ -134,7 +134,7 @@ def _refuse_stores_in_memory(layers: dict[str, Layer]) -> None:
 
 
 def _annotations_of(layers: dict[str, Layer]) -> set[str]:
-    """`__dask_annotations__` lacks those of arrays and bags, which their optimisation drops."""
+    """`__dask_annotations__` lacks the annotations of arrays and bags, which their optimisation drops."""
     return {*dask.get_annotations(), *(name for layer in layers.values() for name in layer.annotations or ())}
 
 

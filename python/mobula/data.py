@@ -55,7 +55,7 @@ for _public in (Pipeline, PipelineError, PipelineWarning, Preview, Report):
 
 
 def read_parquet(path: Paths, *, columns: str | Sequence[str] | None = None) -> Pipeline:
-    """Reads a Parquet file, a folder of them, or those that match a pattern. `columns` selects some."""
+    """Reads a Parquet file, a folder of them, or the files that match a pattern. `columns` selects some."""
     return _read("Parquet", path, columns)
 
 

@@ -93,7 +93,7 @@ def start(
 
     In `command`, `{port}` stands for the port of a replica and `{key}` for its API key. The other options are
     those of `mobula.serving.start`. The service has a free port on loopback by default, which takes
-    `Model.key` and those in the file `tokens`. If it is detached or has TLS, only that file protects its
+    `Model.key` and the tokens in the file `tokens`. If it is detached or has TLS, only that file protects its
     port, as with `mobula llm`. Raises `ServiceError` with the last line of a server that does not start.
     """
     needs = dict(cpus=cpus, gpus=gpus, memory=memory, labels=labels, priority=priority, within=within)

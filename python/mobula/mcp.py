@@ -48,7 +48,7 @@ def app(
     """Returns an ASGI application that offers entities, actors and workflows as tools at `path`.
 
     It keeps no sessions, so any replica can answer, and it checks no credentials. `hosts` are the names under
-    which clients reach it besides those of loopback. See `offer` for the tools and their options. Raises
+    which clients reach it besides the names of loopback. See `offer` for the tools and their options. Raises
     `ValueError` if two tools have the same name.
 
         app = mobula.mcp.app(Account, refund, mobula.mcp.offer(Counter, actor="counter"))
@@ -79,8 +79,8 @@ def offer(
     """Chooses the tools of a target. Their names begin with `name`, by default that of its class or function.
 
     Each public method of an entity or an actor whose parameters and result have types becomes a tool, unless
-    `methods` lists only some. Clients may repeat those in `read_only`. Callers pass the `key` of an entity or
-    a keyed actor, unless `actor` is the name or the handle of the one actor that gets all calls.
+    `methods` lists only some. Clients may repeat the methods in `read_only`. Callers pass the `key` of an
+    entity or a keyed actor, unless `actor` is the name or the handle of the one actor that gets all calls.
 
     A workflow becomes `NAME_start`, whose runs get the `budget`, and `NAME_status`. `signals` maps names to
     types and adds a tool for each, and `cancel` adds `NAME_cancel`. Raises `TypeError` for an option that

@@ -110,12 +110,14 @@ def each_trial(
     reuse_processes: bool = False,
     **options: Any,
 ) -> Generator[Trial, None, None]:
-    """Runs a `sweep`, and yields its trials as they end. Closing the generator cancels those that still run.
+    """Runs a `sweep`, and yields its trials as they end.
+
+    Closing the generator cancels the trials that still run.
 
     A trial that raises an exception starts again from its newest state, up to `restarts` times.
 
     A process ends with its trial. With `reuse_processes`, it runs further trials of this sweep, which saves
-    their imports, but they find whatever the earlier ones have left in modules.
+    their imports, but they find whatever the earlier trials have left in modules.
 
     With `checkpoints`, a folder or `s3://bucket/prefix`, the trials and their newest states are stored there,
     and the sweep continues with what it finds. Trials that had `failed` there are kept as they are, or else

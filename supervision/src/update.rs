@@ -1,7 +1,7 @@
 //! Changes a running supervisor to another version of its spec. Internal: no promise of stability.
 //!
-//! Invariant **UP-1**: a child whose spec changes ends like one that moves, so it keeps its state, its
-//! waiting messages and its references. If it does not start with the new spec, it starts with the old one.
+//! Invariant **UP-1**: a child whose spec changes ends like a child that moves, so it keeps its state, its
+//! waiting messages and its references. If it does not start with the new spec, it starts with the old spec.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ type Started = Reply<Result<Reference, TreeError>>;
 pub enum Update {
     /// Take the strategy and the limits of restarts. The children are ignored.
     Rules(Parts<()>, Reply<()>),
-    /// Start a child in the place before another one, or restart the one with its id (UP-1).
+    /// Start a child in the place before another child, or restart the child with its id (UP-1).
     Child { child: ChildSpec, before: Option<String>, reply: Started },
 }
 
@@ -40,7 +40,8 @@ impl Tree {
         self.ask(|reply| Msg::Update(Box::new(Update::Rules(rules, reply)))).await
     }
 
-    /// Starts a child before the one with the id `before`. If the child exists, it is restarted with this spec.
+    /// Starts a child before the child with the id `before`. If the child exists, it is restarted with this
+    /// spec.
     #[doc(hidden)]
     pub async fn update_child(
         &self,
@@ -126,7 +127,7 @@ impl Supervisor {
         }
     }
 
-    /// Returns an unused key between that of a child and the one before it, if there is one.
+    /// Returns an unused key between that of a child and the key before it, if there is one.
     fn key_before(&self, id: &str) -> Option<Key> {
         let next = *self.ids.get(id)?;
         let Key(previous) =

@@ -29,7 +29,8 @@ pub(crate) fn all(actor: &Actor) -> TokenStream {
         .collect()
 }
 
-/// A macro cannot see a second block of the same actor. Of the names that then clash, this one is reported first.
+/// A macro cannot see a second block of the same actor. Of the names that then clash, this name is reported
+/// first.
 fn only_block(actor: &Actor) -> TokenStream {
     let name = format_ident!("only_one_block_of_{}_can_have_this_attribute", actor.name);
     quote!(#[allow(non_snake_case)] mod #name {})

@@ -25,7 +25,7 @@ pub(crate) struct Actor {
     pub(crate) new: Option<Function>,
     pub(crate) on_start: Option<Function>,
     pub(crate) on_stop: Option<Function>,
-    /// Sorted by name (AM-2), with the internal ones last, since serde must not count those.
+    /// Sorted by name (AM-2), with the internal methods last, since serde must not count them.
     pub(crate) methods: Vec<Method>,
 }
 

@@ -7,7 +7,8 @@ use crate::cell::state::{HOLDING, LEAVING, Phase, STAYS};
 use crate::cell::{CellState, Envelope, Metadata, SIGNALLED};
 use crate::mailbox::sync::Ordering;
 
-/// A message that has been taken out of the queue without being handled. It comes before those in there.
+/// A message that has been taken out of the queue without being handled. It comes before the messages in the
+/// queue.
 pub(crate) struct Held {
     pub(crate) message: Box<dyn Any + Send>,
     pub(crate) metadata: Metadata,

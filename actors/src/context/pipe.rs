@@ -26,7 +26,7 @@ impl<A: Actor> Context<A> {
     /// panics, the run ends.
     ///
     /// An actor that moves or is drained first waits for its pipes and handles their results, so use
-    /// [`attach`](Self::attach) for what never ends. One that moves goes on serving meanwhile.
+    /// [`attach`](Self::attach) for what never ends. An actor that moves goes on serving meanwhile.
     /// Any other end of the run drops the future.
     ///
     /// # Examples
@@ -176,7 +176,8 @@ impl Pipes {
         holders(self.awaited.as_ref())
     }
 
-    /// Makes the pipes that run now the awaited ones, unless those of before are still running.
+    /// Makes the pipes that run now the awaited pipes, unless the pipes awaited before are still
+    /// running.
     pub(crate) fn await_current(&mut self) {
         if self.awaited() == 0 {
             std::mem::swap(&mut self.current, &mut self.awaited);

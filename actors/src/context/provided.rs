@@ -14,7 +14,7 @@ struct Provided(OnceLock<Vec<Arc<dyn Any + Send + Sync>>>);
 
 impl<A: Actor> Context<A> {
     /// Returns the value of type `T` that was passed to `NodeBuilder::provide` on this actor's node. The value
-    /// is never stored, so an actor that moves gets the one of its new node.
+    /// is never stored, so an actor that moves gets the value of its new node.
     ///
     /// # Errors
     /// Fails if the node has no value of exactly this type, and in a child process, which has none.

@@ -17,7 +17,7 @@ impl<A: Actor> Context<A> {
         self.cell.supervision()?.watch.subscriber()
     }
 
-    /// Returns what keeps the checkpoints of this run, unless it has taken its last one.
+    /// Returns what keeps the checkpoints of this run, unless it has taken its last checkpoint.
     #[doc(hidden)]
     #[must_use]
     pub fn supervisor_watch(&self) -> Option<Arc<dyn Watch>> {

@@ -35,7 +35,7 @@ impl Engine {
     }
 
     /// Drains the actors that have no parent on this node, and waits until they have ended. The youngest
-    /// goes first, since it may still send to those that it was given at its start.
+    /// goes first, since it may still send to the actors that it was given at its start.
     #[doc(hidden)]
     pub async fn drain(&self) {
         let mut actors = self.own_actors();

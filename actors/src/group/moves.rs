@@ -38,7 +38,7 @@ impl<M: Send + 'static> Group<M> {
         }
         self.0.engine.runtime().clone().spawn_boxed(async move {
             tokio::time::sleep(LOOK_AGAIN).await;
-            // The node to which it has moved from this one announces it from now on.
+            // The node to which it has moved from this node announces it from now on.
             if was_here && actor.cell().is_none() {
                 tokio::time::sleep(super::HANDOVER_OVERLAP).await;
                 self.remove(actor.id(), &token);

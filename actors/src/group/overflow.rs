@@ -4,7 +4,7 @@
 //! these queues, a burst that a member on this node takes would be refused by an idle member elsewhere.
 //!
 //! Invariant **GO-1**: the messages of one group reach a member in their order, whether they have waited
-//! here or not. One that cannot be sent after all is a dead letter.
+//! here or not. A message that cannot be sent after all is a dead letter.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -53,7 +53,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes a part of a value that began with earlier ones.
+    /// Writes a part of a value that began with earlier parts.
     fn follow(&mut self, expected: Expected, part: Part<'_>) -> io::Result<()> {
         match (expected, part) {
             (Expected::Value, _) => return self.part(part),

@@ -51,7 +51,7 @@ pub(crate) struct Departing {
     pause_ends_ms: Option<u32>,
     /// The number of pauses that were too short.
     pauses: u32,
-    /// It keeps getting messages that cannot leave its node, so it may stay as long as one with pipes.
+    /// It keeps getting messages that cannot leave its node, so it may stay as long as a run with pipes.
     pub(crate) is_held_up: bool,
 }
 

@@ -134,7 +134,7 @@ fn poll_idle<A: Actor>(
                 _ => {}
             }
             match signal {
-                // A run that moves keeps its state for the next one, even if it is stopped meanwhile.
+                // A run that moves keeps its state for the next run, even if it is stopped meanwhile.
                 Signal::Stop(exit)
                     if !exit.is_abnormal() && ctx.cold_ref().is_some_and(ColdState::is_moving) =>
                 {
@@ -171,8 +171,8 @@ fn poll_idle<A: Actor>(
     }
 }
 
-/// Takes the next step of a departure, or a message that an earlier one has held. The result is as for
-/// `poll_idle`, or `None` to wait for a message as usual.
+/// Takes the next step of a departure, or a message that an earlier step has held. The result is as
+/// for `poll_idle`, or `None` to wait for a message as usual.
 #[cold]
 fn depart<A: Actor>(
     actor: Option<&A>,

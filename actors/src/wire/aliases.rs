@@ -36,7 +36,7 @@ impl Aliases {
         if OF_WRITER.is_set() { OF_WRITER.with(read) } else { read(Self::NONE) }
     }
 
-    /// Returns `name`, unless only one of its aliases is `among` those that the reader takes.
+    /// Returns `name`, unless only one of its aliases is `among` the names that the reader takes.
     #[inline]
     pub(super) fn known_name<'a>(&self, name: &'a str, among: &[&'static str]) -> &'a str {
         if self.is_empty() || among.contains(&name) {

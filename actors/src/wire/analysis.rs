@@ -136,7 +136,7 @@ impl Analysis {
         self.try_as(engine, self.sampler, named)
     }
 
-    /// Returns why this type would refuse a state that it has written itself. One with a fingerprint reads all
+    /// Returns why this type would refuse a state that it has written itself. A type with a fingerprint reads all
     /// of its values, so that costs nothing.
     pub(crate) fn why_unreadable(&self, engine: &Engine, named: &[u8]) -> Option<String> {
         if self.fingerprint.is_some() {

@@ -1,7 +1,7 @@
 //! The arguments of an actor on their way to another node, or into the spec of a tree.
 //!
-//! Those of `fn new` are a tuple in Rust. They are stored as a struct, so that a program which has reordered them
-//! gives each its value. Version 2 of the header says so, and has the fingerprint of the tuple.
+//! The arguments of `fn new` are a tuple in Rust. They are stored as a struct, so that a program which has
+//! reordered them gives each its value. Version 2 of the header says so, and has the fingerprint of the tuple.
 
 use std::sync::Arc;
 

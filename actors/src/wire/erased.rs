@@ -18,8 +18,9 @@ pub(crate) use self::serializer::Emitter;
 pub(crate) use self::serializer::{Encode, Part, Sink, Variant};
 use super::decoding::extra_bytes;
 
-/// Whether `C` is the serialiser or the deserialiser of this module, or a helper of serde within it. Those of
-/// postcard are one pointer, and these are not. A wrong answer only costs time, since the bytes are the same.
+/// Whether `C` is the serialiser or the deserialiser of this module, or a helper of serde within it. The
+/// serialiser and deserialiser of postcard are one pointer, and these are not. A wrong answer only costs
+/// time, since the bytes are the same.
 pub(crate) const fn is_erased<C>() -> bool {
     size_of::<C>() != size_of::<&mut u8>()
 }

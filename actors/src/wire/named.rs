@@ -85,7 +85,7 @@ enum Item<'de> {
 /// Converts a value with names to the bytes that postcard would have written (NM-2).
 ///
 /// # Errors
-/// Returns the reason if the value leaves a field out, since that would shift those behind it.
+/// Returns the reason if the value leaves a field out, since that would shift the fields behind it.
 pub fn to_positional(mut named: &[u8]) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(named.len() / 2);
     let converted = walk(&mut named, &mut |item, data| {

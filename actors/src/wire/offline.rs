@@ -25,7 +25,7 @@ impl Offline {
     pub(super) fn beside(engine: &Engine) -> Arc<dyn Carrier> {
         let (runtime, of_keys) = (engine.runtime().clone(), OnceLock::new());
         let empty = Engine::new(0, runtime.clone());
-        // The keys need an engine of their own, or this one would keep itself alive.
+        // The keys need an engine of their own, or the empty engine would keep itself alive.
         empty.attached::<KeyResolver>().0.get_or_init(|| {
             Box::new(move |_| {
                 let carrier = of_keys.get_or_init(|| Self::of(&Engine::new(0, runtime.clone())));

@@ -107,7 +107,7 @@ impl Outgoing {
         self.len() == 0
     }
 
-    /// Asks the sender to encode the message with names, and returns the refusal for this one.
+    /// Asks the sender to encode the message with names, and returns the refusal for this encoding.
     #[doc(hidden)]
     pub fn ask_for_names(&mut self) -> Why {
         self.needs_names = true;

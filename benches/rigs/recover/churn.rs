@@ -120,7 +120,7 @@ impl Cluster {
         Ok(took)
     }
 
-    /// Nodes place no actors on one that they have often seen fail, so the youngest node does it.
+    /// Nodes place no actors on a node that they have often seen fail, so the youngest node does it.
     async fn start_caller(&self, node: NodeId) -> Result<ActorRef<CallerMsg>, CrewError> {
         Ok(match self.callers.iter().max_by_key(|(node, _)| node.boot) {
             Some((_, youngest)) => youngest.call(|reply| CallerMsg::CopyTo(node, reply)).await?,

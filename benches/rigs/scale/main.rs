@@ -86,7 +86,7 @@ fn measure(processes: &mut [Process], nodes: usize, rate: u32) -> Outcome<()> {
     report(&kill(processes, nodes)?)
 }
 
-/// Starts the nodes. The first node of each process is a seed for the later ones.
+/// Starts the nodes. The first node of each process is a seed for the later nodes.
 fn join(processes: &mut [Process], nodes: usize, rate: u32) -> Outcome<Value> {
     let (began, mut addresses) = (Instant::now(), Vec::<String>::new());
     while addresses.len() < nodes {

@@ -20,7 +20,7 @@ pub struct NetConfig {
     /// The address to listen on, such as `/ip4/127.0.0.1/tcp/0`. With `None` (the default) the node
     /// only dials, and receives bulk messages on the call lane.
     pub listen: Option<String>,
-    /// The address under which other nodes reach this one, such as `/ip4/10.0.0.7/tcp/7000`, if it
+    /// The address under which other nodes reach this node, such as `/ip4/10.0.0.7/tcp/7000`, if it
     /// differs from `listen`, for example behind a forwarded port. `None` (the default) means the
     /// same address.
     pub announce: Option<String>,
@@ -38,7 +38,7 @@ pub struct NetConfig {
     /// them the peer supports too. None by default.
     pub features: u64,
     /// Connects as an observer, not as a node: its links say so, and it receives only replies. Use
-    /// a boot number below those of the node with the same key, so that the observer never replaces
+    /// a boot number below the boot numbers of the node with the same key, so that the observer never replaces
     /// it.
     pub observer: bool,
     /// The runtime that serves direct connections. With `None` (the default), that of the network does.

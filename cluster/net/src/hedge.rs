@@ -1,8 +1,8 @@
 //! A TCP transport that sends a second connection request if the first one is not answered soon.
 //!
-//! TCP repeats a lost request only after a second. Linux occasionally drops one that arrives while the
-//! listener is closing, which is exactly when a crashed node is dialled. That node is declared dead only
-//! after every neighbour has been refused.
+//! TCP repeats a lost request only after a second. Linux occasionally drops a request that arrives while
+//! the listener is closing, which is exactly when a crashed node is dialled. That node is declared dead
+//! only after every neighbour has been refused.
 
 use std::{
     io,

@@ -82,7 +82,7 @@ impl NodeConfig {
         "MOBULA_REVOCATIONS",
     ];
 
-    /// Reads the variables that `docs/reference/clusters.md` lists. Those that are empty count as not set.
+    /// Reads the variables that `docs/reference/clusters.md` lists. Variables that are empty count as not set.
     ///
     /// # Errors
     /// Returns [`NodeError::Variable`] if `MOBULA_NODES_ON_HOST`, `MOBULA_JOIN_TIMEOUT` or `MOBULA_RETIRE_AFTER` is

@@ -31,7 +31,7 @@ pub trait Entrance: Send + Sync + 'static {
     /// Whether it has closed, and has no open requests. The node then forgets it.
     fn is_closed(&self) -> bool;
 
-    /// Accepts no more requests, and returns when the open ones have ended. It may be called again.
+    /// Accepts no more requests, and returns when the open requests have ended. It may be called again.
     fn close(&self) -> BoxFuture<'_, ()>;
 
     /// What it waits for while it is not ready.
@@ -189,7 +189,8 @@ impl Node {
         entrances.iter().all(|entrance| entrance.is_ready())
     }
 
-    /// Returns the obstacle that has failed most often, among those of the entrances that are not ready.
+    /// Returns the obstacle that has failed most often, among the obstacles of the entrances that are not
+    /// ready.
     ///
     /// Internals: no promise of stability.
     #[doc(hidden)]
@@ -216,7 +217,7 @@ impl Node {
         let _ = self.0.lifecycle.holds.subscribe().wait_for(|holds| *holds == 0).await;
     }
 
-    /// Whether the other nodes have declared this one dead; see [`fenced`](Self::fenced).
+    /// Whether the other nodes have declared this node dead; see [`fenced`](Self::fenced).
     #[must_use]
     pub fn is_fenced(&self) -> bool {
         self.cluster().is_some_and(|cluster| cluster.peers.membership.is_fenced())

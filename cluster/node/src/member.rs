@@ -27,8 +27,8 @@ impl Node {
         self.cluster().map(|cluster| cluster.peers.id)
     }
 
-    /// The addresses at which other nodes can join this one, as `/ip4/…/tcp/…/p2p/…`: the announced
-    /// addresses first, then those at which it listens.
+    /// The addresses at which other nodes can join this node, as `/ip4/…/tcp/…/p2p/…`: the announced
+    /// addresses first, then the addresses at which it listens.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         self.cluster().and_then(|cluster| cluster.peers.net(Net::addresses)).unwrap_or_default()
@@ -40,7 +40,7 @@ impl Node {
         self.cluster().and_then(|cluster| cluster.peers.net(Net::counts)).unwrap_or_default()
     }
 
-    /// The nodes to which this one has a connection at present.
+    /// The nodes to which this node has a connection at present.
     #[must_use]
     pub fn connections(&self) -> Vec<NodeId> {
         self.cluster().map(|cluster| cluster.peers.linked()).unwrap_or_default()
@@ -75,7 +75,7 @@ impl Node {
         })
     }
 
-    /// Returns the [name](Member::name) of a node in the view of this one, even if it is gone, or else
+    /// Returns the [name](Member::name) of a node in the view of this node, even if it is gone, or else
     /// the first digits of its key.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {

@@ -77,7 +77,7 @@ impl Node {
 }
 
 impl<A: Actor<Args: Clone>> Supervised<'_, A> {
-    /// Lets the actor run on any node that hosts its kind, and continue on another when that one dies.
+    /// Lets the actor run on any node that hosts its kind, and continue on another when its node dies.
     pub fn anywhere(self) -> Self
     where
         A: Kind,

@@ -5,10 +5,10 @@
 //!   source --------> 12 partitions ---------> scorer ----------> sink
 //! ```
 //!
-//! Each actor knows how far it has come, and asks the one before it for what follows. The question
+//! Each actor knows how far it has come, and asks the actor before it for what follows. The question
 //! waits in a `#[when]` method until there is something, and is answered with one batch. That is also
 //! the whole recovery: an actor whose node has died starts elsewhere from its checkpoint, and asks
-//! from there. So the one before it keeps its output until that checkpoint no longer needs it.
+//! from there. So the actor before it keeps its output until that checkpoint no longer needs it.
 
 mod packed;
 mod partition;
@@ -27,7 +27,7 @@ use mobula::prelude::*;
 pub use self::{partition::*, scorer::*, sink::*, source::*};
 use crate::input::Input;
 
-/// No question changes what a later one gets, so each is repeated until it is answered.
+/// No question changes what a later question gets, so each is repeated until it is answered.
 pub const UNTIL_ANSWERED: Retry = Retry::retries(u32::MAX)
     .idempotent()
     .backoff(Duration::from_millis(1), Duration::from_millis(10));

@@ -25,7 +25,7 @@ pub struct Partition {
 
 #[derive(Default, Serialize, Deserialize)]
 struct State {
-    /// The partition has applied all its halves before this one.
+    /// The partition has applied all its halves before this position.
     next: u64,
     applied: u64,
     #[serde(with = "packed")]

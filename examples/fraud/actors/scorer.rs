@@ -22,7 +22,7 @@ pub struct Scorer {
     /// It needs no checkpoint, because its vectors are still in the logs.
     joiner: Joiner,
     device: Queue,
-    /// The event at which this run began, and the one up to which a stored checkpoint reaches.
+    /// The event at which this run began, and the event up to which a stored checkpoint reaches.
     began: u64,
     covered: u64,
     /// The checkpoints on their way: the sequence number of each, and how far it reaches.
@@ -33,7 +33,7 @@ pub struct Scorer {
 struct State {
     partitions: Vec<PartitionRef>,
     model: Model,
-    /// All events before this one are scored.
+    /// All events before this event are scored.
     next: u64,
     /// The verdicts that the sink may still ask for.
     #[serde(with = "packed")]
@@ -110,7 +110,7 @@ impl Scorer {
         Ok(())
     }
 
-    /// Returns the verdicts from an event on, and forgets those before it.
+    /// Returns the verdicts from an event on, and forgets the verdicts before it.
     #[when(self.state.next > *from)]
     pub fn verdicts(&mut self, from: u64) -> VecDeque<Verdict> {
         let verdicts = &mut self.state.verdicts;

@@ -20,7 +20,8 @@ pub struct Source {
     replayed: u64,
 }
 
-/// The halves of one partition. Those before `taken` have been handed out, and the rest is `due`.
+/// The halves of one partition. The halves before `taken` have been handed out, and the rest is
+/// `due`.
 #[derive(Clone, Default)]
 struct Line {
     taken: u64,

@@ -10,7 +10,7 @@ use super::digest::Digest;
 pub struct Verdict {
     /// Position of the event in the stream, from zero.
     pub index: u64,
-    /// The chance that the rating is the one for fraudsters, as predicted before it was seen.
+    /// The chance that the rating is the rating for fraudsters, as predicted before it was seen.
     pub prediction: f64,
     /// Whether it was.
     pub label: bool,

@@ -1,4 +1,4 @@
-//! A node of the durable pipeline. The first one also feeds it.
+//! A node of the durable pipeline. The first node also feeds it.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

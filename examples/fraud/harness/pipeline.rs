@@ -149,7 +149,8 @@ impl Pipeline {
         Ok(Killed { node: name, actors: lost, recovery_ms, replayed })
     }
 
-    /// The node to kill, and its actors: first one with partitions, then the one with the scorer.
+    /// The node to kill, and its actors: first a node with partitions, then the node with the
+    /// scorer.
     async fn victim(&self, kill: usize, crew: &Crew) -> Result<(NodeId, Vec<String>), Fault> {
         let children = self.tree.children().await;
         let (prefix, what) = if kill == 0 { ("p", "partitions") } else { ("scorer", "the scorer") };

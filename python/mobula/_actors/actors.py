@@ -111,7 +111,7 @@ def list_keys(cls: ActorClass[Any, Any]) -> list[str]:
         for customer in mobula.list_keys(Cart):
             print(customer, mobula.get(Cart.keyed(customer).total.remote()))
 
-    Raises `MobulaError` if no lasting node runs Python actors, or if this one lacks the right `checkpoint`.
+    Raises `MobulaError` if no lasting node runs Python actors, or if this node lacks the right `checkpoint`.
     """
     if not isinstance(cls, ActorClass):
         raise TypeError(f"`list_keys` takes a class with `@mobula.actor`, not {cls!r}")
@@ -149,8 +149,9 @@ def actor(cls: Any = None, /, **options: Any) -> Any:
 
     `Class.remote(...)` then starts an instance in a process of its own. The options are:
 
-    - `cpus`, `gpus`, `memory`, `labels`, `resources`, `env`, `priority` and those that choose a node: as for
-      `mobula.task`, except that `cpus` is 0 by default. For example, `gpus=2` gives the actor two GPUs.
+    - `cpus`, `gpus`, `memory`, `labels`, `resources`, `env`, `priority` and the options that choose a node:
+      as for `mobula.task`, except that `cpus` is 0 by default. For example, `gpus=2` gives the actor two
+      GPUs.
     - `restarts`: how often the actor is restarted after a crash of its process, by default never.
     - `period`: the seconds within which restarts are counted, by default the actor's whole life.
     - `checkpoint=True`: a restarted actor gets its earlier state. The default is then 5 restarts in 60 s.

@@ -15,12 +15,12 @@ from .._runtime.frames import Buffer
 from .._runtime.notes import warn
 from . import state
 
-#: So many attributes begin with these that only a name can show which one holds an argument.
+#: So many attributes begin with these that only a name can show which attribute holds an argument.
 INITIAL_VALUES = (None, False, True, 0, 1, "")
 
 
 class Arguments:
-    """The arguments of a constructor by their names. Only those of a declared actor can change."""
+    """The arguments of a constructor by their names. Only the arguments of a declared actor can change."""
 
     def __init__(self, values: dict[str, Any]) -> None:
         self.values = values

@@ -67,7 +67,7 @@ def declare(source: str, name: str, label: str) -> None:
             if not any(_could_hold(node, spec) for node in others):
                 raise
             return
-        # An actor without restarts and state has only one run, and so no next one with other demands.
+        # An actor without restarts and state has only one run, and so no next run with other demands.
         can_restart = not Rules.of(spec).is_temporary
         changed = _compare(name, running, spec.terms, DEMANDS if can_restart else ())
         if can_restart and not _declare_demands(name, spec) and changed:
@@ -118,7 +118,7 @@ def construct(source: str, name: str) -> Any:
 
 
 def use_own_folders(session: Session) -> None:
-    """Makes a worker import from the release of its node, and not from the actor's first one."""
+    """Makes a worker import from the release of its node, and not from the actor's first release."""
     folders = {os.path.abspath(os.path.dirname(source)) for source, _ in _declared_here(session)}
     if not session.setup.path or (first := session.setup.path[0]) in folders:
         return
@@ -279,7 +279,7 @@ def _declare_demands(name: str, spec: ActorSpec) -> bool:
 
 
 def _compare(name: str, running: object, terms: dict[str, Any], free: tuple[str, ...]) -> str:
-    """Names the `free` terms that differ from the first ones, and raises an exception if any other does."""
+    """Names the `free` terms that differ from the first terms, and raises an exception if any other does."""
     known = running._mobula_actor.declared_terms() if isinstance(running, ActorHandle) else None
     if known:
         source, _, defined = known["file"].rpartition(":")

@@ -95,7 +95,10 @@ def _load_answer(compressed: bytes) -> Any:
 
 
 def _as_answer(result: Any, name: str) -> Any:
-    """Lets each run of a script get the result with its own classes. The node refuses one with references."""
+    """Lets each run of a script get the result with its own classes.
+
+    The node refuses a result with references.
+    """
     if pickling.is_flat(result):
         return result
     token = pickling.rules.set(pickling.Rules(reduce=script_classes.reduce_in_answer))

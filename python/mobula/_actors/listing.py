@@ -12,7 +12,8 @@ UNKNOWN = {"key": None, "name": None, "node": None, "pid": None, "detached": Fal
 
 
 def list_actors() -> list[dict[str, Any]]:
-    """Returns the actors that have not ended, except for keyed ones and those of nodes that do not answer.
+    """Returns the actors that have not ended, except for keyed actors and the actors of nodes that do not
+    answer.
 
     A detached actor that waits for room is listed only while the node of its creator runs.
 

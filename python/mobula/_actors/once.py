@@ -1,4 +1,4 @@
-"""Calls to a keyed actor that take effect once. They have the form and the errors of those to entities."""
+"""Calls to a keyed actor that take effect once. They have the form and the errors of calls to entities."""
 
 from __future__ import annotations
 

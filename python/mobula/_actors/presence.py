@@ -45,7 +45,7 @@ class Presence:
         return Attendance(self, key, value)
 
     def changes(self) -> Reader[PresenceChange]:
-        """Returns the changes for `for`, `async for` or `.get(timeout)`. They begin with those present.
+        """Returns the changes for `for`, `async for` or `.get(timeout)`. They begin with the entries present.
 
         The changes of one entry that have not been read are merged, so a slow reader delays nobody.
         """

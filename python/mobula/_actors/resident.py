@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 # A state is saved after this many calls or this time after a call, as that of an actor in Rust is.
 CHECKPOINT_CALLS = 1000
 CHECKPOINT_INTERVAL_S = 10.0
-# Between two of those, the actor works for at least this many times as long as saving takes.
+# Between two checkpoints, the actor works for at least this many times as long as saving takes.
 WORK_PER_SAVE = 20
 
 
@@ -61,7 +61,7 @@ class Resident:
         self.keeps_state, self.can_restart = construction.keeps_state, construction.can_restart
         #: The references among the arguments of its constructor.
         self.given = given
-        #: Queues a function under a name, to run like a call: before the waiting ones, if the flag is set.
+        #: Queues a function under a name, to run like a call: before the waiting calls, if the flag is set.
         self.deliver = deliver
         self.clock = Clock()
         self.description = construction.description

@@ -1,8 +1,8 @@
 """Keeps the classes of a script the same within the state of an actor, and within its stored answers.
 
 They are pickled by value, and each run of the script has its own. The members of an enumeration or the
-instances of a data class that one run has stored would not equal those of the next. A state therefore names
-them, and uses its own copy only in a process that has received no class of that name.
+instances of a data class that one run has stored would not equal those of the next run. A state therefore
+names them, and uses its own copy only in a process that has received no class of that name.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def _warn_of_namesakes(name: str) -> None:
 
 
 def _name_of(cls: type) -> tuple[str, bool]:
-    """Of the classes that are received by value, only enumerations keep the names of those around them."""
+    """Of the classes that are received by value, only enumerations keep the names of their outer classes."""
     return cls.__qualname__, issubclass(cls, Enum) or "." in cls.__qualname__
 
 

@@ -156,7 +156,9 @@ def notes_in(saved: Buffer) -> dict[str, Any]:
 
 
 class _Deleted:
-    """Marks an attribute that the actor has deleted, unlike one that a later version of its class adds."""
+    """Marks an attribute that the actor has deleted, unlike an attribute that a later version of its class
+    adds.
+    """
 
 
 def _instance() -> Any:

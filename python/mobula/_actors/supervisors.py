@@ -140,7 +140,7 @@ def kill(
     """Ends an actor, or all actors of a supervisor or a group. Unanswered calls raise `ActorDiedError`.
 
     With `restart`, one actor crashes instead, so it starts again if it has restarts left. A keyed actor then
-    gives up the call that it is stuck in, and goes on with the next one from its last stored state.
+    gives up the call that it is stuck in, and goes on with the next call from its last stored state.
     """
     if isinstance(actor, Iterable) and not isinstance(actor, str) and not restart:
         for child in reversed([*(actor.values() if isinstance(actor, Supervisor) else actor)]):

@@ -22,7 +22,7 @@ class Timer:
         self._is_cancelled = True
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """In a restored state, a timer of the constructor is the one that the new run has set."""
+        """In a restored state, a timer of the constructor is the timer that the new run has set."""
         timers = required("after").first_timers
         return _restore, (timers.index(self) if self in timers else None, self._is_cancelled)
 

@@ -84,7 +84,10 @@ class Reader(Generic[T]):
         self._has_ended = False
 
     def get(self, timeout: float | None = None) -> T:
-        """Returns the next one. Raises `GetTimeoutError` after `timeout`, and `TopicError` at the end."""
+        """Returns the next message or change.
+
+        Raises `GetTimeoutError` after `timeout`, and `TopicError` at the end.
+        """
         try:
             return self._next(timeout)
         except StopIteration:

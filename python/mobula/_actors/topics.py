@@ -36,10 +36,10 @@ def topic(name: str) -> Topic:
 
 
 class Topic:
-    """Each subscriber gets each message once, and those of one publisher in their order.
+    """Each subscriber gets each message once, and the messages of one publisher in their order.
 
     Messages are plain data of up to 512 KiB: None, numbers, texts, bytes, lists and dicts. They are not
-    stored, so a subscriber gets those that are published after it has subscribed.
+    stored, so a subscriber gets the messages that are published after it has subscribed.
     """
 
     def __init__(self, name: str) -> None:

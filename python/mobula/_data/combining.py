@@ -12,7 +12,7 @@ from .stages import Steps, listed
 
 Self = TypeVar("Self", bound="Combining")
 
-# Earlier ones cannot join tables that are larger than their memory.
+# Earlier versions cannot join tables that are larger than their memory.
 DATAFUSION_VERSION_MIN = 55
 JOIN_KINDS = ("inner", "left", "right", "full", "semi", "anti")
 

@@ -102,7 +102,7 @@ class Pipeline(Combining):
         """Yields the rows in their order, in batches that all have this length except the last.
 
         `format` is `numpy` or `torch` for a dictionary of columns, `pandas` for a data frame, or `arrow` for
-        a table. `start` is the number of batches to leave out, such as those before a restart.
+        a table. `start` is the number of batches to leave out, such as the batches before a restart.
 
             for step, batch in enumerate(images.shuffle(epoch).iter_batches(64, start=done), done):
                 train(batch["pixels"])

@@ -1,7 +1,7 @@
 """Applies a function of one row to a table.
 
 The result says in its metadata what became of each row, so that the node passes none again to find the bad
-ones. `features/data/src/stage/outcomes.rs` reads that.
+rows. `features/data/src/stage/outcomes.rs` reads that.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ class Row:
         return [self.taken(row) for row in result]
 
     def taken(self, row: Any) -> dict[str, Any]:
-        """Returns a copy, in which a value that has only passed through is the one of the input."""
+        """Returns a copy, in which a value that has only passed through is the value of the input."""
         if not isinstance(row, Mapping) or not row:
             raise TypeError(f"`{self.kind}` must return rows as dictionaries with keys, not {row!r:.40}")
         return {

@@ -144,7 +144,10 @@ def encode(table: pa.Table) -> memoryview:
 
 
 def joined(tables: Sequence[pa.Table]) -> pa.Table:
-    """Joins the batches of a pipeline. Its types only widen, so the last batch has those of all."""
+    """Joins the batches of a pipeline.
+
+    Its types only widen, so the last batch has the types of all batches.
+    """
     schema = tables[-1].schema
     return pa.concat_tables([it if it.schema.equals(schema) else _widened(it, schema) for it in tables])
 

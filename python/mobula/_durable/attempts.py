@@ -61,7 +61,7 @@ class StepRun:
         self._spent.update(checked_amounts({unit: amount}, "spent"))
 
     def retry_after(self, pause: Duration) -> None:
-        """States that the next attempt, if this one fails, must not begin before this time has passed.
+        """States that the next attempt, if this attempt fails, must not begin before this time has passed.
 
         Pass what a server has asked for with `Retry-After`.
         """
@@ -226,7 +226,7 @@ def _guarded(call: partial[Any]) -> Any:
     try:
         return call()
     except StopIteration as error:
-        # A future cannot hold this one, and would never be done.
+        # A future cannot hold this exception, and would never be done.
         raise RuntimeError("the function raised StopIteration") from error
 
 

@@ -56,7 +56,7 @@ def stored_attribute(record: Any, name: str, value: Any, parts: set[int]) -> str
 
 
 def restore_attributes(record: Any, stored: Mapping[str, str], doubts: list[str]) -> None:
-    """One that no longer fits the class stays as the constructor has left it."""
+    """An attribute that no longer fits the class stays as the constructor has left it."""
     from .values import decode
 
     kind: Any = type(record)

@@ -4,7 +4,7 @@ Invariants:
 - **PWC-1** A task that is cancelled while it awaits a `once` step, a call of an entity or a child gets the
   real outcome of that first, if it has begun. The cancellation follows where the task next waits for
   anything but a clean-up that has begun since. It is made again to the task that it was meant for, which may
-  await this one. A child that waits for an operator gives no outcome, and the node warns of that.
+  await this task. A child that waits for an operator gives no outcome, and the node warns of that.
 - **PWC-2** If a task ends with such an output or with the failure of a step, and no code reads how it has
   ended, the workflow has a warning. That holds however the code has waited for the task.
 """
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 # Histories of release 0.3.0 have gone on without the outcome of a cancelled `once` step.
 ONCE_FIRST = "mobula.once ends before a cancellation"
-# Those of 0.4.0 have waited only for a `once` step, only in its first cancellation, and not at their end.
+# Histories of 0.4.0 have waited only for a `once` step, only in its first cancellation, and not at their end.
 ALL_FIRST = "mobula.all that has begun ends before a cancellation"
 # A wait that is cancelled more often than this is in a scope of anyio, which does not stop by itself.
 REPEATS_MAX = 100

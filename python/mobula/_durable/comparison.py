@@ -155,7 +155,7 @@ class _Comparison:
         self._minds_copies = minds_copies
         self.losses: list[Mismatch] = []
         self.holders: list[tuple[Any, Any]] = []
-        #: The attributes that differ, by the ids of their records. Those that are `derived` are no loss.
+        #: The attributes that differ, by the ids of their records. Attributes that are `derived` are no loss.
         self.differing: dict[int, list[str]] = {}
         self._derived = derived
         #: The ids of the parts of the value that can be changed in place.

@@ -25,8 +25,8 @@ class StepFailed(MobulaError):
     """A step or a child has no output. The message has the type and the text of its last exception.
 
     `step` is the name of the step. `is_unknown` says whether it may have had its effect nevertheless, as
-    after a timeout. If the step has raised an exception, this is also an instance of that one's class, with
-    those of its `args` and attributes that can be stored.
+    after a timeout. If the step has raised an exception, this is also an instance of that exception's class,
+    with those of its `args` and attributes that can be stored.
     """
 
     def __init__(self, message: str, step: str = "", is_unknown: bool = False) -> None:
@@ -99,14 +99,14 @@ def described(error: BaseException) -> str:
 
 
 def leaves(error: BaseException) -> list[BaseException]:
-    """The exceptions in a group, as a `TaskGroup` raises it, or else this one."""
+    """The exceptions in a group, as a `TaskGroup` raises it, or else this exception."""
     if not any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):
         return [error]
     return [leaf for part in getattr(error, "exceptions", ()) for leaf in leaves(part)]
 
 
 def causes(error: BaseException | None) -> Iterator[BaseException]:
-    """This exception, and then those that have led to it."""
+    """This exception, and then the exceptions that have led to it."""
     seen = set()
     while error is not None and id(error) not in seen:
         seen.add(id(error))

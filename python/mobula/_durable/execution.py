@@ -65,7 +65,7 @@ class Execution:
         #: The patches of the history, and the answers that the code has got so far.
         self.recorded_patches, self.patches = set(patches), dict[str, bool]()
         self.names = RecordedNames(self.recorded_patches)
-        #: The steps whose results the code waits for, and those whose bodies may still be needed.
+        #: The steps whose results the code waits for, and the steps whose bodies may still be needed.
         self.open: dict[int, Step] = {}
         self.bodies: dict[int, Step] = {}
         # What the node has not been told yet.

@@ -88,7 +88,9 @@ class Flow:
         name: str | None = None,
         returns: Any = UNSTATED,
     ) -> Flow:
-        """Returns a flow whose steps have these options. One that could not act leaves the workflow stuck.
+        """Returns a flow whose steps have these options.
+
+        An option that could not act leaves the workflow stuck.
 
         A step is tried again `retries` times (10), after `pauses` that double from the first to the longest
         (0.2 s and 5 min). Each attempt may take `timeout` (no limit). With `once` it never repeats. `reserve`
@@ -243,7 +245,7 @@ class Flow:
     def publish(self, name: str, value: Any) -> None:
         """Sets a value that callers can ask for, also while the workflow sleeps and after its end.
 
-        It is stored with the next step or wait, and replaces an earlier one of this name. Raises
+        It is stored with the next step or wait, and replaces an earlier value of this name. Raises
         `SerializationError` if it cannot be stored, or if all values together would exceed 128 KiB.
 
             flow.publish("question", f"Refund {cents} cents?")

@@ -32,7 +32,9 @@ def install_guards() -> None:
 
 
 def is_replaying() -> bool:
-    """Whether this thread runs code of a workflow that has run before, or unwinds one that leaves memory."""
+    """Whether this thread runs code of a workflow that has run before, or unwinds a workflow that leaves
+    memory.
+    """
     owner = running_owner()
     return owner is not None and owner.is_replaying
 

@@ -62,7 +62,7 @@ class Kept:
                 stored[key] = it
 
     def with_details(self, details: Details, value: Any) -> Details:
-        """Returns the details of an object together with those of its unknown fields."""
+        """Returns the details of an object together with the details of its unknown fields."""
         record = self._records.get(id(value))
         if record is None or not record.details:
             return details

@@ -52,14 +52,14 @@ class Future(asyncio.Future):  # type: ignore[type-arg]
 class Request(NamedTuple):
     """One call of `cancel`."""
 
-    #: The task that was cancelled, and each one to which asyncio has passed that on.
+    #: The task that was cancelled, and each task to which asyncio has passed that on.
     tasks: tuple[Task, ...]
     #: The number of cancellations that the first of them had before.
     earlier: int
 
 
 class Task(asyncio.Task):  # type: ignore[type-arg]
-    #: The cancellation that a task which awaits this one is passing on.
+    #: The cancellation that a task which awaits this task is passing on.
     passed_on: Request | None = None
     #: The cancellations that have reached it in its present wait.
     requests: tuple[Request, ...] = ()

@@ -249,7 +249,7 @@ def _in_order(items: Collection[Any], content: list[Any]) -> list[tuple[Any, Any
 def _differences(
     record: Any, stored: dict[Any, Any], is_named: bool
 ) -> tuple[dict[Any, Any], list[str], bool]:
-    """Returns the unread fields, those that have got defaults, and whether a validator has filled any."""
+    """Returns the unread fields, the fields that got defaults, and whether a validator has filled any."""
     kind: Any = type(record)
     keys = keys_of(kind)
     if stored.keys() == set(keys.values()):

@@ -9,7 +9,7 @@ does not know them ignores. It is a map that may have these entries:
 - "derived": the checksums of derived attributes, which `origins.py` describes.
 
 Places number the values in the order in which they are written, keys included, and a name takes a number of
-its own before its value. Each place in a list of places is given as its distance from the one before.
+its own before its value. Each place in a list of places is given as its distance from the place before.
 
 In JSON that is sent to a workflow, a name is the key `__class__` of an object. Any other value is
 wrapped, under the key `__value__`.

@@ -1,13 +1,13 @@
 """Tells derived attributes from the others, by what their record held when it was read.
 
 `attributes.py` has the rule. It is unclear in three cases. An attribute that is not what the constructor
-gives may be out of date or a secret, and is stored. One that the constructor gives may depend on more than
-the fields, such as the clock, and is derived again. One that follows the fields may be meant to keep the
-first value of a field.
+gives may be out of date or a secret, and is stored. An attribute that the constructor gives may depend on
+more than the fields, such as the clock, and is derived again. An attribute that follows the fields may be
+meant to keep the first value of a field.
 
 Two entries belong to the stored format. Among the stored attributes of a record, "__changed__" has the names
-of those that the program has changed. Such a name has no stored value while the constructor gives the same.
-In the table of `names.py`, "derived" has a checksum for each `Class.attribute` that is left to the
+of the attributes that the program has changed. Such a name has no stored value while the constructor gives
+the same. In the table of `names.py`, "derived" has a checksum for each `Class.attribute` that is left to the
 constructor. It is short, since the attribute may be a secret.
 """
 
@@ -48,7 +48,7 @@ class _Origin:
 
     fields: int | None = None
     attributes: Digests = field(default_factory=dict)
-    #: What the constructor had given to the attributes that stored ones have replaced.
+    #: What the constructor had given to the attributes that stored attributes have replaced.
     replaced: Digests = field(default_factory=dict)
     changed: list[str] = field(default_factory=list)
 
@@ -73,7 +73,7 @@ def nature_of(record: Any, rebuilt: Any, name: str, is_steady: Callable[[], bool
 
 
 def changed_names(record: Any, attributes: Mapping[str, Any]) -> list[str]:
-    """Those of these attributes that the program has changed, since the record was read or before."""
+    """The names of the attributes that the program has changed, since the record was read or before."""
     if id(record) not in _origins:
         return []
     origin = _origins[id(record)][1]

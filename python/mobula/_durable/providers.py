@@ -34,7 +34,7 @@ AUDIO_CHARACTERS_PER_TOKEN = 16
 # A gateway has given up waiting, while the model behind it may have gone on.
 GATEWAY_TIMEOUTS = (504, 524)
 
-# The exceptions of httpx before it has sent a request, and those of httpx and others from then on.
+# The exceptions of httpx before it has sent a request, and the exceptions of httpx and others from then on.
 _NOT_SENT = ("ConnectError", "ConnectTimeout", "PoolTimeout", "UnsupportedProtocol")
 _INTERRUPTED = ("ReadError", "WriteError", "RemoteProtocolError", "Timeout", "ReadTimeout", "WriteTimeout")
 
@@ -100,14 +100,14 @@ class Failure(NamedTuple):
 
     @classmethod
     def of(cls, error: BaseException) -> Failure:
-        """The failure behind an exception of a client or a framework, or behind all those in a group."""
+        """The failure behind an exception of a client or a framework, or behind all exceptions in a group."""
         parts = [_failure_of(it) for it in leaves(error)]
         waits = [it.retry_after_s for it in parts if it.retry_after_s is not None]
         is_free, is_final = all(it.is_free for it in parts), all(it.is_final for it in parts)
         return cls(is_free, is_final, min(waits, default=None))
 
     def report(self) -> None:
-        """Tells the running step what the attempt has cost, and how long the next one has to wait."""
+        """Tells the running step what the attempt has cost, and how long the next attempt has to wait."""
         if self.is_free:
             current_step().spent("tokens", 0)
         if self.retry_after_s is not None:

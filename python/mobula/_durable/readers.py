@@ -1,4 +1,4 @@
-"""Rebuilds the values of a program from stored ones, as their annotations say."""
+"""Rebuilds the values of a program from stored values, as their annotations say."""
 
 from __future__ import annotations
 

@@ -127,7 +127,7 @@ class Reading:
         return made
 
     def check_other_name(self, named: Named, kind: type) -> None:
-        """Raises `Mismatch` unless a value that was stored as another class may be read as this one."""
+        """Raises `Mismatch` unless a value that was stored as another class may be read as this class."""
         if self.is_exact or named.is_member:
             raise other_class(named.name, kind.__name__)
         if is_record(kind) and type(named.content) is dict:
@@ -214,7 +214,7 @@ def _stored_twice(kind: type, old: str) -> str:
 
 
 def renaming(name: str, pairs: list[tuple[Any, str]]) -> str:
-    """Each pair is a stored field and one that may be its new name."""
+    """Each pair is a stored field and a field that may be its new name."""
     old, new = pairs[0]
     has, lacks = (", ".join(f"`{it}`" for it in dict.fromkeys(fields)) for fields in zip(*pairs))
     return (

@@ -75,7 +75,7 @@ def lost_class(record: bytes | None) -> str | None:
 
 
 def _path_to(kind: type) -> str | None:
-    """A class can claim the name of another. One that was made in a function has no path."""
+    """A class can claim the name of another. A class that was made in a function has no path."""
     if _class_or_none(path_of(kind)) is kind:
         return path_of(kind)
     members = getattr(sys.modules.get(kind.__module__), "__dict__", {})

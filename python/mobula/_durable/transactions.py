@@ -84,12 +84,18 @@ class Transaction:
         *,
         budget: Mapping[str, int] | None = None,
     ) -> None:
-        """Starts a workflow, which is how an entity acts on the world. One with this id is left as it is."""
+        """Starts a workflow, which is how an entity acts on the world.
+
+        A workflow with this id is left as it is.
+        """
         start = {"input": workflow.encode_input(input), "budget": checked_amounts(budget or {}, "budget")}
         self._effects.append({"Start": {"kind": workflow.kind, "id": workflow.at(id).id, **start}})
 
     def signal(self, run: WorkflowHandle[Any], name: str, value: Any = None) -> None:
-        """Sends a signal to a workflow, exactly once. One that does not exist gets it when it starts."""
+        """Sends a signal to a workflow, exactly once.
+
+        A workflow that does not exist gets it when it starts.
+        """
         data = values.encode_signal(name, value)
         self._effects.append({"Signal": {"kind": run.kind, "id": run.id, "name": name, "value": data}})
 

@@ -231,8 +231,8 @@ def decode_sent(
 ) -> Any:
     """Like `decode`, for a signal, an input or the output of a child, which may come from JSON or from Rust.
 
-    An ambiguous value is refused if it `is_new` (PV-2). One that a workflow has already acted on is read as
-    the first member that fits. `warn` is told about that, and about fields that may have been renamed.
+    An ambiguous value is refused if it `is_new` (PV-2). A value that a workflow has already acted on is read
+    as the first member that fits. `warn` is told about that, and about fields that may have been renamed.
     Only a new value has to pass the checks of its classes (PV-5). `is_output` is as in `decode`.
     """
     return decode_input(data, kind, is_new=is_new, warn=warn, is_output=is_output)[0]

@@ -83,7 +83,7 @@ def workflow(
 class Workflow(Generic[Input, Output]):
     """A kind of workflow, as `@mobula.workflow` returns it.
 
-    The constructor refers to one whose code this program does not have, such as one in Rust:
+    The constructor refers to a workflow whose code this program does not have, such as one in Rust:
 
         refund = mobula.Workflow("shop.refund/1", returns=int)
     """
@@ -108,7 +108,7 @@ class Workflow(Generic[Input, Output]):
         budget: Mapping[str, int] | None = None,
         exactly: bool = False,
     ) -> WorkflowHandle[Output]:
-        """Starts a workflow, and returns once that is on disk. One with this id is left as it is.
+        """Starts a workflow, and returns once that is on disk. A workflow with this id is left as it is.
 
         If that has another input, this gives a `RuntimeWarning`, or with `exactly` raises `WorkflowIdTaken`.
         `budget` limits what its steps and children may reserve of each unit. Raises `SerializationError`
@@ -149,11 +149,12 @@ class Workflow(Generic[Input, Output]):
     ) -> datetime:
         """Starts a workflow at each time of a cron pattern from now on, and returns the next such time.
 
-        The schedule is stored under `name`, in place of an earlier one, and each run has the id `NAME/TIME`.
-        If a run is still open at the next time, `overlap` decides: "allow" starts another beside it, "skip"
-        leaves the time out, "wait" afterwards runs only the latest time, and "queue" runs every time in turn,
-        up to 1,000 that wait. After an outage, all but "queue" run only the latest missed time. Warns if it
-        replaces the schedule of another workflow. Raises `WorkflowError` for an invalid pattern or time zone.
+        The schedule is stored under `name`, in place of an earlier schedule, and each run has the id
+        `NAME/TIME`. If a run is still open at the next time, `overlap` decides: "allow" starts another beside
+        it, "skip" leaves the time out, "wait" afterwards runs only the latest time, and "queue" runs every
+        time in turn, up to 1,000 that wait. After an outage, all but "queue" run only the latest missed time.
+        Warns if it replaces the schedule of another workflow. Raises `WorkflowError` for an invalid pattern
+        or time zone.
 
             report.schedule("nightly", "0 3 * * *", zone="Europe/Berlin")
         """

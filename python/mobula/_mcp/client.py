@@ -19,7 +19,7 @@ from .traffic import Traffic
 
 # Servers send these for a request that they refuse, but also for the exceptions of a tool.
 REFUSALS = (types.INVALID_PARAMS, types.METHOD_NOT_FOUND)
-# The pauses after a call that the server has not taken, which are those between the attempts of a step.
+# The pauses after a call that the server has not taken, which are the pauses between the attempts of a step.
 PAUSE_S_MIN, PAUSE_S_MAX = 0.2, 300.0
 SETTLE_S_MAX = 10.0
 RESULT_FIELDS = {"content", "structuredContent", "isError", "resultType", "_meta"}

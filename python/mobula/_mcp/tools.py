@@ -29,7 +29,9 @@ Parameters = Mapping[str, tuple[Any, Any]]
 
 
 class Tool:
-    """A coroutine function that takes a dict of arguments, with the schemas of those and of its result."""
+    """A coroutine function that takes a dict of arguments, with the schemas of the arguments and of its
+    result.
+    """
 
     def __init__(
         self,

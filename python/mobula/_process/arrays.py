@@ -1,5 +1,5 @@
 """Arrays of numbers, which are maps in messages: with a `dtype` as numpy names it, a `shape`, and the
-`data` in C order. Those with names for their columns have `fields`, too.
+`data` in C order. Arrays with names for their columns have `fields`, too.
 
 Nothing here loads numpy for a program that has no arrays.
 """
@@ -19,7 +19,7 @@ ENTRIES = {"dtype", "shape", "data"}
 
 
 def described(value: Any) -> Any:
-    """The map that stands for a numpy array; for one without dimensions the value that it has."""
+    """The map that stands for a numpy array; for an array without dimensions the value that it has."""
     if not value.shape:
         return value[()]
     import numpy

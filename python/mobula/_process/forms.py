@@ -16,7 +16,7 @@ Form = Callable[[Any], Any]
 
 
 def plain(value: Any) -> Any:
-    """What stands in a message for a value that MessagePack has no form for: one that is plainer. Many
+    """What stands in a message for a value that MessagePack has no form for: a value that is plainer. Many
     bytes are a `memoryview`.
 
     Raises `Unsendable` if nothing does.
@@ -76,7 +76,7 @@ def time(value: Any) -> str | None:
 
 def duration(value: Any) -> dict[str, int]:
     seconds = value.days * 86_400 + value.seconds
-    # Those of pandas are finer.
+    # The durations of pandas are finer.
     return arrays.duration(seconds * 10**9 + value.microseconds * 1_000 + getattr(value, "nanoseconds", 0))
 
 

@@ -28,7 +28,7 @@ class NodeLog(logging.Handler):
         self.node = node
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Forwards a record. One that cannot be formatted is reported like in every handler."""
+        """Forwards a record. A record that cannot be formatted is reported like in every handler."""
         try:
             message = readable(self.format(record))
             if self.node.wire.is_left:

@@ -1,7 +1,7 @@
 """Reads signatures and annotations, of which some may name types that only type checkers import.
 
-Since Python 3.14, annotations are evaluated when they are read, and one that fails hides all the others.
-Here, such an annotation is its text, as it would be with `from __future__ import annotations`.
+Since Python 3.14, annotations are evaluated when they are read, and an annotation that fails hides all the
+others. Here, such an annotation is its text, as it would be with `from __future__ import annotations`.
 """
 
 from __future__ import annotations

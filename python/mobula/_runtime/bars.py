@@ -36,7 +36,7 @@ class Bars:
             return bar.unshown if bar.unshown and not text.strip() else line
         self.open = {name: it for name, it in self.open.items() if now - it.changed < STALE_S}
         is_alone = not self.open
-        # A bar begins with an empty line, and one that is cleared ends with it.
+        # A bar begins with an empty line, and a bar that is cleared ends with it.
         if not text.strip():
             return line if is_alone else ""
         whole, is_due = f"{line[:-1]}\n", now - bar.shown >= INTERVAL_S

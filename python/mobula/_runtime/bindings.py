@@ -18,7 +18,7 @@ Binding = tuple[str, Scope, Any]
 
 
 def bindings_of(target: Any) -> list[Binding]:
-    """Leaves out the names that the code assigns itself, since each process has its own state in those."""
+    """Leaves out the names that the code assigns itself, since each process has its own state in them."""
     functions = own_functions(target, _is_sent_by_name)
     assigned = {name for it in functions for name in names_in(it.__code__, "STORE_GLOBAL")}
     for it in functions:

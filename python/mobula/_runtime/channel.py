@@ -58,7 +58,7 @@ class Route:
         self.pause = self.pause_left = USEFUL_CALLS_MIN if is_for_tasks else 0
 
     def send(self, call: Handle, plan: Handle, parts: Sequence[Buffer] | None) -> bool:
-        """Returns false if the call must go to the node, as one without `parts` always does."""
+        """Returns false if the call must go to the node, as a call without `parts` always does."""
         session, channel = call.session, self.channel
         # Nor does a call overtake other requests, such as one that kills an actor.
         is_quiet = session.is_sequential and session.writer.count == session.count_at_latest
@@ -101,7 +101,7 @@ class Channel:
         #: A byte for each call that the socket has taken, and all the answers that it has given.
         self.sent, self.answers = bytearray(), bytearray()
         self.lock = threading.RLock()
-        #: The event loops that read the socket, and the one that is doing so now.
+        #: The event loops that read the socket, and the loop that is doing so now.
         self.loops: set[AbstractEventLoop] = set()
         self.reading_loop: AbstractEventLoop | None = None
         self.has_ended = self.is_closing = self.is_closed = False

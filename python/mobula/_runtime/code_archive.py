@@ -82,7 +82,10 @@ class Code:
                     self._add_entries(entry.path, name, is_package=has_data)
 
     def _data_within(self, room: int) -> dict[str, str]:
-        """Leaves out keys, and the largest files. Those are no error, since the code may not need them."""
+        """Leaves out keys, and the largest files.
+
+        These files are no error, since the code may not need them.
+        """
         data, keys, large = {}, [], []
         for size, name, path in sorted((os.path.getsize(it), name, it) for name, it in self.data.items()):
             if size > room:

@@ -67,7 +67,7 @@ def _unmap(address: int, size: int) -> None:
 
 
 def _address_of(data: object) -> int:
-    """Returns the address of a buffer. `ctypes.addressof` can do that only for writable ones."""
+    """Returns the address of a buffer. `ctypes.addressof` can do that only for writable buffers."""
     # This is room for a `Py_buffer`, whose first field is the address.
     fields = (c_size_t * 16)()
     ctypes.pythonapi.PyObject_GetBuffer(ctypes.py_object(data), fields, 0)

@@ -74,7 +74,8 @@ def init(
     within 20 s. `key` is an alias of `key_file`.
 
     With a `journal`, an SQLite file or a PostgreSQL URL, the node runs the workflows that have been declared
-    so far, and continues those that the journal has. `journal_key` is the file with the key that encrypts it.
+    so far, and continues the workflows that the journal has. `journal_key` is the file with the key that
+    encrypts it.
     """
     declared.check_not_importing()
     key = one_key_file(key_file, key)

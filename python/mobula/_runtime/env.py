@@ -99,7 +99,7 @@ def number_of(env: Env | None, session: Session) -> int:
 
 
 def set_default(env: Env | None, inherited: str | None, session: Session) -> None:
-    """Sets the environment of a program, on top of the one that its job has from `mobula submit`."""
+    """Sets the environment of a program, on top of the environment that its job has from `mobula submit`."""
     if env is not None or inherited is not None:
         _define(session, {**(env or Env())._recipe(), "inherited": inherited}, is_default=True)
 

@@ -163,7 +163,7 @@ class Writer:
             self.wait()
 
     def send_answered(self, parts: list[Buffer]) -> None:
-        """Queues large frames, whose data must not change until the node has answered the last one."""
+        """Queues large frames, whose data must not change until the node has answered the last frame."""
         self.count += 1
         self.queue.append(parts)
         if self.wakeups.empty():
@@ -190,7 +190,7 @@ class Writer:
         try:
             call_locked(self.lock, partial(self.connection.send, item, NO_SIGNAL))
         except OSError as error:
-            # One without a number comes from a signal handler. The reading thread reports the others.
+            # An error without a number comes from a signal handler. The reading thread reports the others.
             if error.errno is None:
                 raise
 

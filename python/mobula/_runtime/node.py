@@ -1,4 +1,4 @@
-"""Starts the node of a driver, or connects to one that runs."""
+"""Starts the node of a driver, or connects to a node that runs."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def one_key_file(key_file: Path | None, key: Path | None) -> Path | None:
 
 @contextmanager
 def using_key(path: str | os.PathLike[str] | None) -> Iterator[None]:
-    """Keeps other programs from joining with this key, since the cluster would take them for this one."""
+    """Keeps other programs from joining with this key, since the cluster would take them for this program."""
     with ExitStack() as held:
         # The node reports a key that cannot be read, and some file systems have no locks.
         with suppress(OSError):

@@ -188,7 +188,10 @@ def get(refs: Any, *, timeout: float | None = None, copy: bool = False) -> Any:
 def wait(
     refs: Iterable[ObjectRef[T]], *, count: int = 1, timeout: float | None = None
 ) -> tuple[list[ObjectRef[T]], list[ObjectRef[T]]]:
-    """Waits for `count` tasks or for `timeout` seconds. Returns up to `count` finished ones, and the rest."""
+    """Waits for `count` tasks or for `timeout` seconds.
+
+    Returns up to `count` finished tasks, and the rest.
+    """
     rest = list(refs) if _latest_rest.matches(refs) else _listed(refs)
     if count < 0 or count > max(len(rest), 1):
         raise ValueError(f"cannot wait for {count} of {len(rest)} references")

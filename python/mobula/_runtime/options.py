@@ -99,7 +99,7 @@ class Options(NamedTuple):
     weak_name: bool = False
     # Whether the start of a detached actor waits for its constructor, which it does not in Ray.
     waits: bool = True
-    # As in a concurrent actor of Ray, a call that waits for an argument does not hold up later ones.
+    # As in a concurrent actor of Ray, a call that waits for an argument does not hold up later calls.
     unordered: bool = False
     expire_after: float | None = None
     journal: bool = False

@@ -43,7 +43,7 @@ class Reservation(Within):
         )
 
     def nodes(self) -> list[str | None]:
-        """Returns the id of the node of each bundle, or None for one that waits or has been released."""
+        """Returns the id of the node of each bundle, or None for a bundle that waits or has been released."""
         nodes: list[str | None] | None = _ask({"nodes": self.id})
         return nodes or [None] * len(self)
 

@@ -61,11 +61,11 @@ class Session:
         self.is_sequential = False
         #: The count of the writer after that call.
         self.count_at_latest = -1
-        #: Whether this process and its node can use channels, and those that this process has offered.
+        #: Whether this process and its node can use channels, and the channels that this process has offered.
         self.has_channels = False
         self.channels: set[Channel] = set()
         self.reader = threading.Thread(target=self._read, name="mobula-reader", daemon=True)
-        #: How many tasks are above those that this process starts.
+        #: How many tasks are above the tasks that this process starts.
         self.depth = 0
         #: Why the session has ended.
         self.ended: str | None = None

@@ -57,7 +57,10 @@ class Signature:
 
 
 def parameters_of(function: Any) -> Parameters | None:
-    """Returns None unless it is written in Python. A decorator may add arguments, so its own ones count."""
+    """Returns None unless it is written in Python.
+
+    A decorator may add arguments, so its own parameters count.
+    """
     if isinstance(function, (FunctionType, MethodType)):
         with suppress(TypeError, ValueError):
             found = signature_of(function, follow_wrapped=False).parameters.values()

@@ -27,7 +27,7 @@ class Span(NamedTuple):
 
 
 class Tensors:
-    """The tensors of one value. Those that use the same memory do so again when they arrive."""
+    """The tensors of one value. Tensors that use the same memory do so again when they arrive."""
 
     def __init__(self, whole: Collection[Span] = ()) -> None:
         #: The storages that are sent whole. Of the others, each tensor takes only its own part.

@@ -152,7 +152,7 @@ def _unfinished(session: Session) -> Iterator[str]:
         if counts:
             yield f"{task['name']}: {counts}" + (f" ({task['missing']})" if task["missing"] else "")
     if any(task["waiting_for_room"] and "its reservation" in task["missing"] for task in tasks):
-        # That module needs this one.
+        # That module needs this module.
         from .reservations import describe_unplaced
 
         yield from describe_unplaced()

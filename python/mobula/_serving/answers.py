@@ -89,7 +89,7 @@ async def run_batch(endpoint: Endpoint, rows: tuple[dict[str, Any], ...]) -> lis
         end_if_poisoned(error)
         if len(rows) == 1:
             return [failure(error)]
-    # Outside of the handler, the next exception is not chained to one that may quote other rows.
+    # Outside of the handler, the next exception is not chained to an exception that may quote other rows.
     middle = len(rows) // 2
     return await run_batch(endpoint, rows[:middle]) + await run_batch(endpoint, rows[middle:])
 

@@ -19,7 +19,7 @@ LOCKS = {type(threading.Lock()): threading.Lock, type(threading.RLock()): thread
 class Sent:
     """Is unpickled as the value that it was made of.
 
-    A FastAPI application has parts that plain pickling cannot restore. `reduce` can replace further ones.
+    A FastAPI application has parts that plain pickling cannot restore. `reduce` can replace further parts.
     """
 
     def __init__(self, value: Any, name: str, reduce: Callable[[Any], Any] = lambda _: None) -> None:

@@ -229,7 +229,7 @@ class _Threads:
 
 async def _answer_check(query: bytes, send: Send) -> None:
     """An answer shows that the event loop runs, and that requests get a thread. The node asks an application
-    that has failed this whether it has `background` tasks, since it then lets those finish."""
+    that has failed this whether it has `background` tasks, since it then lets these tasks finish."""
     threads = sys.modules.get("anyio.to_thread")
     if not query and threads is not None:
         if not _background:

@@ -22,8 +22,8 @@ def coalesced(max: int = 32, wait: float = 0.01) -> Callable[[Function], Functio
         vector = await embed("hello")
 
     Unlike `@batched`, it is for a step inside a request, such as in an ASGI application. A batch begins when
-    it has `max` calls or has waited for `wait` seconds, and the one before has ended. All of its callers get
-    the exception that it raises. The result has `max` and `wait` as attributes, which can be changed.
+    it has `max` calls or has waited for `wait` seconds, and the batch before has ended. All of its callers
+    get the exception that it raises. The result has `max` and `wait` as attributes, which can be changed.
     """
     if max < 1 or wait < 0:
         raise ValueError("`max` must be at least 1, and `wait` at least 0")

@@ -50,7 +50,8 @@ class Running:
 
     def status(self, *, canary: bool = False) -> dict[str, int]:
         """Returns the numbers of `replicas`, and of requests: `open`, `waiting`, `answered`, `failed`,
-        `refused`, and the `errors` among the answered ones. Those of the `canary` are counted apart.
+        `refused`, and the `errors` among the answered ones. The replicas and requests of the `canary` are
+        counted apart.
 
         The requests are those that have reached the node which controls the service.
         """
@@ -194,7 +195,7 @@ class Deployment(Running):
     ) -> None:
         """Replaces the replicas one by one, and then the routes. Each version has its own arguments.
 
-        Raises `ServiceError` if the new version cannot start. The old one then keeps answering.
+        Raises `ServiceError` if the new version cannot start. The old version then keeps answering.
         """
         self._change("Update", self._version(cls, args, kwargs))
 

@@ -116,7 +116,7 @@ def _copy_in_environment(path: Path, text: bytes | None) -> Path:
     folder = os.environ.get("MOBULA_ENV_FOLDER")
     if not folder:
         return path
-    # The folder that was sent is one of those above the file.
+    # The folder that was sent is one of the folders above the file.
     candidates = (Path(folder, *path.parts[start:]) for start in range(1, len(path.parts)))
     copies = [copy for copy in candidates if copy.is_file()]
     # An update may bring a newer text than the environment has.

@@ -144,7 +144,7 @@ class Endpoint:
         return [name for name, kind in self.types.items() if not is_plain(kind)]
 
     def schemas(self) -> dict[str, Any]:
-        """The JSON schemas of the body and of the answer, and those that they refer to."""
+        """The JSON schemas of the body and of the answer, and the schemas that they refer to."""
         return {"schema": None if self.files else self.schema(), "answer": {}, "schemas": {}}
 
     def schema(self) -> dict[str, Any]:
@@ -173,7 +173,7 @@ def parse(data: bytes) -> Any:
 
 
 def annotation_of(parameter: inspect.Parameter, function: Any) -> Any:
-    """The type of a parameter; `Any` if it has none, or one that exists only for type checkers."""
+    """The type of a parameter; `Any` if it has none, or a type that exists only for type checkers."""
     return resolved(parameter.annotation, function)
 
 

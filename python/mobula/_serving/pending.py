@@ -135,7 +135,7 @@ class ServiceStream:
         return again() if again and self._outcomes and _has_wrong_token(self._outcomes[0]) else None
 
     def _continue_as(self, other: ServiceStream) -> ServiceStream:
-        # The other one closes the refused stream when it is dropped.
+        # The other stream closes the refused stream when it is dropped.
         self._number, other._number, self._value = other._number, self._number, other._value
         self._outcomes.clear()
         return self

@@ -199,7 +199,7 @@ def construct(kind: type, arguments: Sequence[tuple[str, str]]) -> Any:
 
 
 def public_methods(kind: type) -> Iterator[str]:
-    """Those from the package of the class: what it inherits from a library must not become routes."""
+    """The methods from the package of the class: what it inherits from a library must not become routes."""
     package = kind.__module__.partition(".")[0]
     own = [base for base in kind.__mro__ if base.__module__.partition(".")[0] == package]
     for name in sorted({name for base in own for name in vars(base)}):

@@ -65,7 +65,7 @@ async def _inside_loop(function: Callable[[], Any]) -> Any:
 
 
 def instance_of(kind: type, /, *args: Any, **kwargs: Any) -> Any:
-    """Calls a class. For one with an `async def __init__`, as Ray allows it, this returns a coroutine."""
+    """Calls a class. For a class with an `async def __init__`, as Ray allows it, this returns a coroutine."""
     if not inspect.iscoroutinefunction(kind.__init__):  # type: ignore[misc]
         return kind(*args, **kwargs)
 

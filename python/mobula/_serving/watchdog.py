@@ -1,8 +1,8 @@
 """Gives waiting requests back while a call keeps this process from doing anything else.
 
-A fast replica is sent requests ahead, and one with `async` methods has many at a time. If a call hangs, they
-would fail with it, although they have not begun. So a second thread refuses them, and their node sends them
-to other replicas. This one gets no more until it has answered a health check.
+A fast replica is sent requests ahead, and a replica with `async` methods has many at a time. If a call hangs,
+they would fail with it, although they have not begun. So a second thread refuses them, and their node sends
+them to other replicas. This one gets no more until it has answered a health check.
 """
 
 from __future__ import annotations

@@ -41,7 +41,7 @@ class Context:
 
     @property
     def revision(self) -> int:
-        """How many results of the same window have come before this one, which replaces them.
+        """How many results of the same window have come before this result, which replaces them.
 
         In `wake`, that is about the window that was closed last. In `handle`, it is about the event, and 0
         unless the event follows from a window of an earlier stage.
@@ -84,13 +84,13 @@ class Context:
         self._orders.append((WAKE_AT, min(max(ceil(time), self.time + 1), FOREVER_MS)))
 
     def cancel_wake(self, time: float) -> None:
-        """Removes the timer for a time. A late event cannot remove one that an open window needs."""
+        """Removes the timer for a time. A late event cannot remove a timer that an open window needs."""
         self._orders.append((CANCEL_WAKE, ceil(time)))
 
     def forget(self) -> None:
         """Deletes the state and all timers of this key when the handler has returned.
 
-        Late events can make `wake` close a window while a later one is open. It then forgets nothing. The
+        Late events can make `wake` close a window while a later window is open. It then forgets nothing. The
         rest of a `Tumbling` window that was open is withheld.
         """
         self._orders.append((FORGET, 0))

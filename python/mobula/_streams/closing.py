@@ -53,8 +53,8 @@ class Closing(Spanned):
     def add(self, time: int, value: float | None) -> int:
         """Adds a number to the window of its time, and returns the end of that window for `ctx.wake_at`.
 
-        A window stays until it is closed, even if later ones open meanwhile. A late number opens its closed
-        window again, within the `lateness` of the stream, and is left out beyond that.
+        A window stays until it is closed, even if later windows open meanwhile. A late number opens its
+        closed window again, within the `lateness` of the stream, and is left out beyond that.
         """
         number = float(value) if value is not None and isfinite(value) else None
         panes, index = self._panes, len(self._panes)
@@ -182,7 +182,7 @@ class Closing(Spanned):
         return not any(origin.replaces(earlier) for _, earlier, _ in self._parts)
 
     def _cover(self, start: int, end: int, index: int) -> Pane:
-        """Returns an open pane with this span, which takes the place of all those that it overlaps."""
+        """Returns an open pane with this span, which takes the place of all panes that it overlaps."""
         covered = list(takewhile(lambda pane: pane.start < end, self._panes[index:]))
         pane = covered[0] if covered else Pane(start, end, 0, True, Stats())
         for later in covered[1:]:
@@ -272,7 +272,7 @@ class Tumbling(Closing):
 
 
 class Session(Closing):
-    """Windows that start with a number and end a gap after their last one, as in `Session(minutes=30)`.
+    """Windows that start with a number and end a gap after their last number, as in `Session(minutes=30)`.
 
     A late number joins two sessions if it fills the gap between them.
     """

@@ -39,10 +39,10 @@ class Grouped:
         return Windowed(self, {"sessions": milliseconds(gap, "gap")})
 
     def top(self, count: int, *, by: str) -> Stream:
-        """Keeps the results with the highest values in a field among those of each key and window.
+        """Keeps the results with the highest values in a field among the results of each key and window.
 
-        Each gets its `rank`, from 1 on. Equal ones are in the order of their JSON, and `None` is in no list.
-        It is a mistake unless the stage before it has windows other than sessions.
+        Each gets its `rank`, from 1 on. Equal results are in the order of their JSON, and `None` is in no
+        list. It is a mistake unless the stage before it has windows other than sessions.
 
             clicks_by_item.group_by("category").top(10, by="clicks")
         """

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class Stream:
-    """The definition of a stream. Each method returns a new one, and nothing is read before it is run.
+    """The definition of a stream. Each method returns a new definition, and nothing is read before it is run.
 
     Its functions run again after a crash and for a retraction, so they must depend only on their event. An
     exception sets that event aside as bad.
@@ -83,8 +83,8 @@ class Stream:
     def changes(self) -> Stream:
         """Makes ordinary events of the results of declared stages and of their retractions.
 
-        Each gets the field `retracted`. Any sink or actor can take those, so the stages before this revise
-        their results for late events.
+        Each gets the field `retracted`. Any sink or actor can take such events, so the stages before this
+        revise their results for late events.
         """
         return self._add(declared={"changes": None})
 
@@ -108,7 +108,7 @@ class Stream:
         return self._add(map=function_part(function, "map"))
 
     def flat_map(self, function: Callable[[Any], Iterable[Any]]) -> Stream:
-        """Replaces each event by those that the function returns or yields, which have its time."""
+        """Replaces each event by the events that the function returns or yields, which have its time."""
         is_generator = inspect.isgeneratorfunction(function)
         part = Part(Function, function, "flat_map") if is_generator else function_part(function, "flat_map")
         return self._add(flat_map=part)
@@ -156,7 +156,9 @@ class Stream:
         return self._divert("late", sink)
 
     def lateness(self, lateness: Duration) -> Stream:
-        """Sets for how long after its end a late event revises a window. Later ones are left out and counted.
+        """Sets for how long after its end a late event revises a window.
+
+        Later events are left out and counted.
 
         By default that is an hour, but only for the latest 60 windows of a field of a key. Unless this is
         stated, a sink that only appends gets revisions only if the handler that closes the window looks at
@@ -193,8 +195,9 @@ class Stream:
     def run(self, name: str | None = None, *, journal: Path | None = None, **options: Any) -> StreamStatus:
         """Runs the stream on this machine until its input ends, and returns its final status.
 
-        Without arguments, each run begins afresh. With those of `start`, it continues where the last one
-        ended. Raises `StreamError` for a mistake in the definition, and `StreamStuck` if it cannot continue.
+        Without arguments, each run begins afresh. With the arguments of `start`, it continues where the last
+        run ended. Raises `StreamError` for a mistake in the definition, and `StreamStuck` if it cannot
+        continue.
         """
         if name is None and journal is None and not options:
             return running.run_once(self._source, self._calls)

@@ -96,7 +96,7 @@ class Entries:
         self.cursor = cursor
         self.entries: dict[str, Entry] = {}
         self.changed: set[str] = set()
-        #: The timers by time and key. One that its entry lacks has been cancelled.
+        #: The timers by time and key. A timer that its entry lacks has been cancelled.
         self.heap: list[tuple[int, str]] = []
         #: The size of the heap when the cancelled timers were last removed.
         self.live_timers = 0

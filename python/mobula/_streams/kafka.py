@@ -86,7 +86,7 @@ class Kafka:
         """Reads a compacted topic like `records`, to be merged with the events that are looked up in it.
 
         The records that the topic has when the stream begins get the time 0, so that they are handled before
-        any event. Later ones have the broker's timestamp.
+        any event. Later records have the broker's timestamp.
         """
         return self._place(topic, "table").decode(_of_records(decode))
 

@@ -1,7 +1,7 @@
 """Makes instances of pydantic's models for `typed`, without importing pydantic.
 
-msgspec converts their fields, as it does those of a dataclass. A model validates them only once, so that its
-validators may change values. After that, the event has the names of the fields in place of their aliases.
+msgspec converts their fields, as it does the fields of a dataclass. A model validates them only once, so that
+its validators may change values. After that, the event has the names of the fields in place of their aliases.
 """
 
 from __future__ import annotations

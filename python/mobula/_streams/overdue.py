@@ -6,12 +6,12 @@ from heapq import heappop, heappush
 
 
 class OverdueTimers:
-    """Those of one key."""
+    """The overdue timers of one key."""
 
     def __init__(self) -> None:
         #: The cause that has set each.
         self._causes: dict[int, int] = {}
-        #: It still has those that were cancelled.
+        #: It still has the timers that were cancelled.
         self._heap: list[int] = []
 
     def __bool__(self) -> bool:

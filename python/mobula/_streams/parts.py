@@ -37,7 +37,7 @@ class Effect(Struct, frozen=True):
     time: int
     #: The event.
     value: Any
-    #: How many results of the same window have come before this one, which replaces them.
+    #: How many results of the same window have come before this result, which replaces them.
     revision: int = 0
 
 

@@ -108,7 +108,7 @@ def _packed(
 def _definition(
     name: str, source: dict[str, Any], calls: Calls, services: ExitStack | None
 ) -> dict[str, Any]:
-    """A script starts the `services` of its classes now. Those of an app are left to its workers."""
+    """A script starts the `services` of its classes now. The services of an app are left to its workers."""
     source, calls = with_classes(source, calls)
     for index, call in enumerate(calls):
         if join := call.get("declared", {}).get("join"):

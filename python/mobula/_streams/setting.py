@@ -82,7 +82,7 @@ class Setting:
         #: While a state is loaded or stored, up to when its key has had calls. A window in a field that a
         #: deploy has added, or that this code does not know, has missed them.
         self.called_until: int | None = None
-        #: Those of the context, during a round.
+        #: The orders of the context, during a round.
         self.orders: list[tuple[int, Any]] | None = None
 
     def allows(self, end: int) -> bool:

@@ -46,7 +46,7 @@ class Description:
             self.keys = frozenset(cls.model_fields)
         else:
             raise TypeError(f"`typed` takes a dataclass, a TypedDict or a model of pydantic, not {cls!r}")
-        #: The class, and those of the records within it.
+        #: The class, and the classes of the records within it.
         self.classes: list[type] = []
         self._open: list[type] = []
         self.shape = self._shape(kind, cls.__name__)

@@ -43,7 +43,7 @@ class Source(Stream):
         return self._set(time=(getter_part(time, "time"), UNITS_NS[unit]))
 
     def disorder(self, disorder: Duration) -> Source:
-        """Makes events wait this long for earlier ones (default 0.1 s)."""
+        """Makes events wait this long for earlier events (default 0.1 s)."""
         return self._set(disorder=milliseconds(disorder, "disorder"))
 
     def idle_after(self, wait: Duration) -> Source:
@@ -72,7 +72,7 @@ class Source(Stream):
 
     def then(self, time: float | str | datetime, live: Source) -> Source:
         """Builds the state from the events of this source before `time`, without output, and continues with
-        those of `live` from then on. A number is in milliseconds since 1970. This source must end.
+        the events of `live` from then on. A number is in milliseconds since 1970. This source must end.
         """
         return self._set(then=(encode_event(time), _source(live)))
 

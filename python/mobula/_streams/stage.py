@@ -262,7 +262,7 @@ class Round:
         self._obey(entry, now, ctx._cause if root is None else root)
 
     def _call_wake(self, entry: Entry, now: int, is_overdue: bool) -> bool:
-        """Returns whether a field that has closed a window has a later one."""
+        """Returns whether a field that has closed a window has a later window."""
         ctx, doubts = self.ctx, self.doubts
         without_window = len(ctx._outputs) - len(ctx._results)
         current.is_timer, current.is_overdue, current.call = True, is_overdue, current.call + 1
@@ -327,7 +327,7 @@ class Round:
         if refusal is not None and type(entry.state) is not str:
             undo(self.stage, ctx.key, entry, self.events.read)
         if ctx._cause >= self.count:
-            # Otherwise the next timer would meet the window that this one should have closed.
+            # Otherwise the next timer would meet the window that this timer should have closed.
             entry.lose_windows(ctx.time)
         elif entry.is_new(self.stage.log.position):
             ctx.forget()
@@ -367,7 +367,7 @@ class Round:
         orders.clear()
 
     def _forget(self, entry: Entry) -> None:
-        """Deletes a key. One that has had windows stays hidden, so that no part of one is sent.
+        """Deletes a key. A key that has had windows stays hidden, so that no part of a window is sent.
 
         It keeps its state for late events only if it has just closed a window.
         """

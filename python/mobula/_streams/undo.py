@@ -1,7 +1,7 @@
 """Undoes what a failed handler has done to its state, as `features/streams/src/steps/actors/undo.rs` does.
 
 Copying a state before each call would cost more than most handlers. So the stage logs its calls, and after a
-failure those of the key that have succeeded are repeated on its last snapshot. A logged call has its
+failure the calls of the key that have succeeded are repeated on its last snapshot. A logged call has its
 position, its time and the line of its event, or None for a timer. Unless it is a timely event, the values
 of `CIRCUMSTANCES` follow.
 """

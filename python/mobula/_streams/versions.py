@@ -1,7 +1,7 @@
 """Tells whether a deploy has changed the functions that the results of a declared stage pass.
 
-A retraction finds its result only if it passes the same ones. `features/streams/src/declared/retractions.rs`
-compares the digests.
+A retraction finds its result only if it passes the same functions.
+`features/streams/src/declared/retractions.rs` compares the digests.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ class Asha:
 
     Several `brackets` make it asynchronous Hyperband, which also gives slow starters a chance. The trials
     take turns among the brackets and compete only within theirs, and each bracket has `factor` times the
-    grace of the one before.
+    grace of the bracket before.
     """
 
     def __init__(self, grace: int = 1, factor: float = 3, brackets: int = 1) -> None:

@@ -76,7 +76,7 @@ class Search(ABC):
         """Gets each trial that was asked for, once it has ended."""
 
     def _begin(self, trial: Trial) -> None:  # noqa: B027
-        """Gets each trial that is about to run, unlike those that an earlier driver has ended."""
+        """Gets each trial that is about to run, unlike the trials that an earlier driver has ended."""
 
     def _bounds(self) -> Mapping[str, Bounds]:
         """What the latest choice was drawn from, as far as that is known."""

@@ -76,7 +76,9 @@ class Storage:
                         archive.writestr(name, part)
 
     def completed(self, stored: dict[str, Any], chosen: dict[str, Any]) -> dict[str, Any]:
-        """Returns the stored parameters of a trial, with newly chosen ones for those that were left out."""
+        """Returns the stored parameters of a trial, with newly chosen values for the parameters that were
+        left out.
+        """
         if stored.keys() != chosen.keys():
             names = ", ".join(map(str, stored))
             raise CheckpointError(f"{self.place.name} has a sweep over {names}: give this one its own folder")

@@ -43,7 +43,7 @@ class Record:
     memo: Any = None
     reports: list[dict[str, Any]] = field(default_factory=list)
     state: bytes | None = None
-    #: The number of reports up to the one with the state.
+    #: The number of reports up to the report with the state.
     saved_steps: int = 0
     is_finished: bool = False
     pruned: bool = False

@@ -65,7 +65,7 @@ class Stopped(BaseException):
 
 
 class Reporter:
-    """What an objective with two parameters gets as its first one, `me`."""
+    """What an objective with two parameters gets as its first parameter, `me`."""
 
     def __init__(self, number: int, plan: Plan) -> None:
         #: The number of the trial.

@@ -23,7 +23,7 @@ class Answers:
         self.announced = "", 0
 
     def announce(self, number: int, channel: Channel | None) -> None:
-        """Tells the node which call runs, unless it follows from the last one. A crash is blamed on that."""
+        """Tells the node which call runs, unless it follows from the last call. A crash is blamed on that."""
         name = task_name.get()
         if channel is not None:
             channel.name = name

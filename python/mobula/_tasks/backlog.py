@@ -66,7 +66,7 @@ class Backlog:
         return bool(returned)
 
     def close(self) -> None:
-        """Gives back all calls, also later ones."""
+        """Gives back all calls, also later calls."""
         with self.session.lock:
             self.is_closed = True
             self.give_back(lambda _: True)

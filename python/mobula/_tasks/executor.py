@@ -100,7 +100,7 @@ class Executor(futures.Executor):
         return _items_of(super().map(_Chunked(fn, len(iterables)), chunks, timeout=timeout, **newer))
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
-        """Refuses further calls. `cancel_futures` cancels those that wait. The node keeps running."""
+        """Refuses further calls. `cancel_futures` cancels the calls that wait. The node keeps running."""
         cancelled = []
         with self._lock:
             self._is_shut_down, thread = True, self._thread

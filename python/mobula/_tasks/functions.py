@@ -79,7 +79,7 @@ class RemoteFunction(Generic[P, R_co]):
 
 
 class _Unannotated:
-    """No function returns this, so it matches only those of unknown type, which are seldom generators."""
+    """No function returns this, so it matches only functions of unknown type, which are seldom generators."""
 
 
 class TaskDecorator(Protocol):

@@ -56,7 +56,7 @@ class Worker(Session):
         self.answers = Answers(self, self.callers)
         self.pool: EventLoop | Threads | None = None
         self.futures: dict[int, Future[Any]] = {}
-        #: The `running_call` of each of those, and that of the latest call.
+        #: The `running_call` of each of these futures, and that of the latest call.
         self.parents: dict[int, int] = {}
         self.latest_parent = 0
         self.has_gpus = bool(gpus())
@@ -256,7 +256,7 @@ class Worker(Session):
 
     def _recall(self, first: int) -> None:
         with self.lock:
-            # A call on a channel may precede the one that the node takes for the first.
+            # A call on a channel may precede the call that the node takes for the first.
             self.backlog.give_back(lambda queued: queued != first or bool(self.callers.open))
             if Resident.current is None:
                 self.callers.end_idle()

@@ -51,7 +51,7 @@ class AttemptCheckpointer(Checkpointer):
         self.latest: dict[str, set[Part]] = {}
         #: The parts that a checkpoint has and its graph lacks.
         self.gone: list[Part] = []
-        #: The entries with values that were changed in place. Many checkpoints can name the same one.
+        #: The entries with values that were changed in place. Many checkpoints can name the same entry.
         self.changed_keys: set[str] = set()
         #: The first task that has called a subgraph, by its namespace and the superstep around it.
         self.callers: dict[tuple[str, str], str] = {}

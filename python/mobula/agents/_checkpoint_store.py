@@ -51,7 +51,7 @@ async def perform(plan: Plan[T]) -> T:
 
 
 def write(map: str, put: Mapping[str, bytes], add: Mapping[str, bytes]) -> Plan[None]:
-    """Makes all entries appear together. Those of `add` replace nothing."""
+    """Makes all entries appear together. The entries of `add` replace nothing."""
     heads, room = {}, PART_BYTES
     for key, value in sorted([*put.items(), *add.items()], key=lambda entry: len(entry[1])):
         room -= len(value)

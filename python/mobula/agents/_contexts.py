@@ -67,7 +67,7 @@ def _opened(flow: Flow, context: Any) -> Iterator[tuple[_Context, int]]:
 class _Copy:
     def __init__(self, value: Any) -> None:
         self.value, self.recorded = value, Snapshot(value)
-        #: The calls whose bodies are running, and those that have begun and have no record.
+        #: The calls whose bodies are running, and the calls that have begun and have no record.
         self.running: list[int] = []
         self.unrecorded: set[int] = set()
 

@@ -98,7 +98,9 @@ class Changes:
         return bool(found)
 
     def _overlapping(self, name: str) -> Iterator[str]:
-        """A checkpoint makes two objects of one that two channels share, and then only their bytes tell."""
+        """A checkpoint makes two objects of an object that two channels share, and then only their bytes
+        tell.
+        """
         stored = {other: it[1] for other, it in self.before.items() if it and len(it[1]) > 1}
         for other in stored.keys() - {name} if name in stored else ():
             is_scalar = type(getattr(self.loop.channels[other], "value", ())) in SCALARS

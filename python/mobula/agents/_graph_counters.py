@@ -23,7 +23,7 @@ def check_untracked(channels: dict[str, Any]) -> None:
 
 
 def tracked(channel: Any, invocation: int) -> Any:
-    """Returns the channel that stands for this one in a step."""
+    """Returns the channel that stands for this channel in a step."""
     if not isinstance(channel, UntrackedValue):
         return channel
     counter = _Counter(channel.typ, channel.key)

@@ -89,7 +89,7 @@ class GraphRun:
 
     def __post_init__(self) -> None:
         self.offered, self.serde = parts.offered_by(self.graph), self.graph.checkpointer.serde
-        #: The latest checkpoint, and the one at which LangGraph alone would last have been invoked.
+        #: The latest checkpoint, and the checkpoint at which LangGraph alone would last have been invoked.
         self.checkpoint = self.invocation = self.start
         self.values = GraphValues(self.serde, self.warnings, partial(stop_at_unreadable, self.flow, STATE))
 
@@ -183,7 +183,7 @@ class GraphRun:
         if not (checkpoint <= number <= goal and is_own and (self.turn is None or await self.turn.ask())):
             raise Fatal(f"the thread {self.thread!r} was deleted, or belongs to another run")
         is_whole = saved is None or saver.compare(saved, graph, is_resumed=number > self.start)
-        # An earlier attempt may have finished the superstep, and the next one needs a step of its own.
+        # An earlier attempt may have finished the superstep, and the next superstep needs a step of its own.
         if is_whole and number < goal:
             self._check_limit(goal)
             graph.channels = {

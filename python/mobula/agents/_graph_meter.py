@@ -19,8 +19,8 @@ from .._durable.errors import Fatal
 from .._durable.providers import EXTRA_TOKENS, Failure, TextWriter, joined, most_tokens
 from ._graph_gate import Gate
 
-# How long a failed call waits for those beside it. LangGraph would cancel them, and then nobody would learn
-# that the provider has refused them too.
+# How long a failed call waits for the calls beside it. LangGraph would cancel them, and then nobody would
+# learn that the provider has refused them too.
 SIBLINGS_WAIT_S = 5.0
 
 is_metered = ContextVar("mobula.graph.is_metered", default=False)
@@ -120,7 +120,7 @@ class Meter(BaseCallbackHandler):  # type: ignore[misc]
                 await asyncio.to_thread(wait, others, SIBLINGS_WAIT_S)
 
     def charge(self) -> None:
-        """Tells the step what the calls have cost. One that has reported no usage counts in full."""
+        """Tells the step what the calls have cost. A call that has reported no usage counts in full."""
         calls = list(self.calls.values())
         used = [(self.limits.tokens or it.estimate()) if it.used is None else it.used for it in calls]
         self.gate.step.spent("tokens", sum(used))

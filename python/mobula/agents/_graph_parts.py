@@ -1,4 +1,4 @@
-"""Compares the nodes, edges and channels that a run has used with those that its graph has now.
+"""Compares the nodes, edges and channels that a run has used with the parts that its graph has now.
 
 LangGraph ignores whatever a checkpoint has and the graph lacks, so it would take such a run for ended.
 Parts are recorded in the results of steps, so their spelling is a stored format.
@@ -24,7 +24,7 @@ BRANCH_PREFIX, JOIN_PREFIX, SENDS = "branch:to:", "join:", "__pregel_tasks"
 
 
 def offered_by(graph: Any, path: str = "") -> set[Part]:
-    """The parts of a graph, and those of the subgraphs that can be found without running it."""
+    """The parts of a graph, and the parts of the subgraphs that can be found without running it."""
     parts = {part for name in graph.channels if (part := _part_of(name, path))}
     for name, node in graph.nodes.items():
         parts |= {(NODE, path + name), (ENTRANCE, _entrance(path + name, node.triggers))}

@@ -1,4 +1,4 @@
-"""The records of the `once` calls in a superstep, and how a person settles one that is in doubt.
+"""The records of the `once` calls in a superstep, and how a person settles a call that is in doubt.
 
 This is a stored format. The entry `o/SUPERSTEP/CALL/COUNT` of a thread is a list of the fields of `Record`.
 """
@@ -38,7 +38,7 @@ class Record(NamedTuple):
     scope: str
     #: The id of the tool call, if that is the same too.
     call_id: str
-    #: The key of the `once` call that has made this one, if any.
+    #: The key of the `once` call that has made this call, if any.
     within: str
     #: A hash of the arguments. An empty one matches any.
     digest: str
@@ -51,7 +51,7 @@ class Record(NamedTuple):
     sent_key: str = ""
 
     def may_be(self, call: Record) -> bool:
-        """Whether a call may repeat this one, whatever its arguments are."""
+        """Whether a call may repeat this call, whatever its arguments are."""
         is_near = self.namespace.startswith(call.scope) or call.namespace.startswith(self.scope)
         is_other = self.call_id and call.call_id and self.call_id != call.call_id
         is_alike = self.name == call.name and self.within == call.within

@@ -17,7 +17,7 @@ from .._durable.values import packed, unpacked
 from . import _checkpoint_store as store
 from ._checkpointer import map_of
 
-# A run that leaves wakes the next. These pauses are for noticing one that has ended without leaving.
+# A run that leaves wakes the next. These pauses are for noticing a run that has ended without leaving.
 PAUSE_S_FIRST, PAUSE_S_MAX = 5.0, 600.0
 ENDED = ("completed", "failed", "cancelled")
 

@@ -44,7 +44,7 @@ def install_scopes() -> None:
 
 
 class _Runner:
-    """Changes only the runs below `mobula.agents.openai.run`. Of those in a tool it counts the usage."""
+    """Changes only the runs below `mobula.agents.openai.run`. Of the runs in a tool it counts the usage."""
 
     def __init__(self, runner: Any) -> None:
         self._runner = runner
@@ -78,7 +78,7 @@ class _Runner:
             raise
         except Exception as error:
             run.check()
-            # The SDK wraps the exception of a tool in one that would leave the workflow stuck.
+            # The SDK wraps the exception of a tool in an exception that would leave the workflow stuck.
             if isinstance(error.__cause__, StepFailed):
                 _end_after_once(run, error.__cause__)
                 raise error.__cause__ from None
@@ -119,7 +119,7 @@ def _metered(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _end_after_once(run: Run, error: Exception) -> None:
-    """The model of the agent around this one would read that nothing was done, and ask for it again."""
+    """The model of the agent around this agent would read that nothing was done, and ask for it again."""
     if len(run.once_tools) > 1 and run.once_tools[-1] and run.flow.patched("mobula.once-in-agent"):
         run.endings.append(error)
 

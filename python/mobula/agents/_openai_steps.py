@@ -21,7 +21,7 @@ class Run(NamedTuple):
     model_options: ModelOptions
     #: The `RunConfig` as the program has stated it, whose tracing is not switched off yet.
     config: RunConfig
-    #: What ends this run and those around it. The SDK would report it to a model as the error of a tool.
+    #: What ends this run and the runs around it. The SDK would report it to a model as the error of a tool.
     endings: list[Exception]
     #: The agent that has begun the run, after which its steps are named.
     agent: str = ""

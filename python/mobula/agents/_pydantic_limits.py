@@ -20,7 +20,8 @@ from .._durable.limits import COUNT_MAX
 from .._durable.queues import Queue
 
 _current_queue: ContextVar[Queue | None] = ContextVar("mobula.limiter", default=None)
-#: For each workflow in memory, what it uses in place of each limiter. One that it has made stands for itself.
+#: For each workflow in memory, what it uses in place of each limiter. A limiter that it has made stands for
+#: itself.
 _copies: WeakKeyDictionary[Any, dict[Any, Any]] = WeakKeyDictionary()
 
 

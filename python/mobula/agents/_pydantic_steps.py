@@ -72,7 +72,7 @@ class _Transports(ParameterTransports):  # type: ignore[misc]
 class Backend(DurableOperationBackend):  # type: ignore[misc]
     agent: str
     model_options: ModelOptions
-    #: Returns the checked metadata of a tool, or false for one that is no step.
+    #: Returns the checked metadata of a tool, or false for a tool that is no step.
     config_of: Callable[[Any, str], Any]
     #: Returns the model with an id, if it exists as an instance.
     model_of: Callable[[str | None], Any]

@@ -38,7 +38,7 @@ class ToolRun:
         self.is_once = is_once
         #: What the models of the agents in the tool have reported.
         self.tokens = 0
-        #: The latest tool with `once` that has begun: this one, or one of an agent that this one runs.
+        #: The latest tool with `once` that has begun: this tool, or a tool of an agent that this tool runs.
         self.begun: str | None = None
         #: The failure after which nobody knows whether that tool has had its effect.
         self.doubt: BaseException | None = None
@@ -97,7 +97,7 @@ def watching(tool: str, is_once: bool, is_answer: Callable[[BaseException], bool
     except BaseException as error:
         if denies_effect(error):
             run.refusal = error
-        # The step's own tool would repeat the one that has begun, if the model called it again.
+        # The step's own tool would repeat the tool that has begun, if the model called it again.
         elif run.begun and not is_answer(error):
             run.doubt = run.doubt or error
         raise

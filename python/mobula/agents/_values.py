@@ -5,7 +5,7 @@ takes containers apart, and names the class of each other part for the codec.
 
 This is a stored format. A form is a scalar, or one of these lists:
 
-    CONTAINER, FORM...               a container with its items; those of a mapping are keys and values
+    CONTAINER, FORM...               a container with its items; the items of a mapping are keys and values
     "value", CLASS, DATA             what the codec has written for this class
     "fields", CLASS, FORMS, SET      a record whose annotations do not describe its fields
     "foreign", ...                   what the serializer of the framework has written

@@ -77,7 +77,7 @@ async def run(
 
     An `interrupt` gets the value of the next signal "resume", or else the result of `on_interrupt(value)`,
     which is code of the workflow. The checkpoints are deleted when the graph ends, or after a failure when
-    the workflow cannot be retried any more. Those of a `thread` stay, and its runs take turns.
+    the workflow cannot be retried any more. The checkpoints of a `thread` stay, and its runs take turns.
 
     The workflow is stuck if it has used a node or a channel that the graph no longer has, unless `retired`
     has its name. Raises `StepFailed` and `OverBudget`.

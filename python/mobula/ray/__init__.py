@@ -83,7 +83,7 @@ SCRIPT_MODE, WORKER_MODE, LOCAL_MODE = range(3)
 def remote(target: Any = None, /, **options: Any) -> Any:
     """Makes a function a task or a class an actor: `@ray.remote`, or `@ray.remote(num_gpus=1)`.
 
-    Raises `ValueError` for an unknown option, and `NotImplementedError` for one that Mobula lacks.
+    Raises `ValueError` for an unknown option, and `NotImplementedError` for an option that Mobula lacks.
     """
     if target is None:
         return partial(remote, **options)

@@ -14,7 +14,8 @@ from ._refs import known_actors
 
 # The names of the classes that this package starts for itself begin with this.
 OWN_PREFIX = "mobula.ray."
-# The cluster forgets an actor that has ended. A process remembers this many of those that it has started.
+# The cluster forgets an actor that has ended. A process remembers this many of the actors that it has
+# started.
 REMEMBERED_MAX = 10_000
 STATES = {"pending": "PENDING_CREATION", "alive": "ALIVE", "restarting": "RESTARTING", "dead": "DEAD"}
 

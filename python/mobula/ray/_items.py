@@ -22,7 +22,7 @@ class Stored(NamedTuple):
     checksum: int
 
 
-#: A small pickle, the reference to a value that cannot be replaced, or one that can.
+#: A small pickle, the reference to a value that cannot be replaced, or a value that can.
 Item = Union[bytes, ObjectRef[Any], Stored]
 
 

@@ -95,7 +95,7 @@ class Mailbox:
     async def add(self, key: bytes, first: int, batch: list[Item]) -> dict[int, Stored]:
         """Returns when the generator may continue, with those of its items that it has to keep.
 
-        The items of a retry take the place of unread ones, which may be lost.
+        The items of a retry take the place of unread items, which may be lost.
         """
         if (items := self.generators.get(key)) is None:
             return {}
@@ -113,7 +113,7 @@ class Mailbox:
         return kept
 
     async def take(self, key: bytes, index: int) -> list[Item]:
-        """Returns some items from `index` on, and an empty list after the last one."""
+        """Returns some items from `index` on, and an empty list after the last item."""
         if (items := self.generators.get(key)) is None:
             raise api.ObjectLostError("the items of this generator were lost with their process")
         async with items.changed:
@@ -167,7 +167,7 @@ class Mailbox:
             await self._announce(key, items)
 
     async def _announce(self, key: bytes, items: _Items) -> None:
-        """Wakes those that wait for a generator, and forgets one that nobody needs."""
+        """Wakes the calls that wait for a generator, and forgets a generator that nobody needs."""
         if items.has_ended and items.is_closed and not items.seekers:
             del self.generators[key]
         async with items.changed:

@@ -75,7 +75,10 @@ def _is_import(frame: FrameType) -> bool:
 
 
 class LastFinder:
-    """Is asked for the modules that have no file. It has those of `_extras`, and a hint for the others."""
+    """Is asked for the modules that have no file.
+
+    It has the modules of `_extras`, and a hint for the others.
+    """
 
     @staticmethod
     def find_spec(name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:

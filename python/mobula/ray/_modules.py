@@ -10,7 +10,7 @@ from .._runtime.code_archive import Code
 
 
 def gathered(modules: Iterable[Any], folder: str | None) -> Code:
-    """Returns the `code` for `mobula.init`, with these modules and those in a folder."""
+    """Returns the `code` for `mobula.init`, with these modules and the modules in a folder."""
     code = Code()
     if folder is not None:
         code.add_folder(os.fspath(folder))

@@ -33,7 +33,7 @@ def note_started(handle: api.ActorHandle) -> None:
 def living(look_up: Callable[[], Any]) -> Any:
     """Returns what `look_up` finds, once that is not ending. A handle of this process is preferred.
 
-    Unlike one that was looked up, that handle keeps the actor alive.
+    Unlike a handle that was looked up, that handle keeps the actor alive.
     """
     while True:
         found = look_up()

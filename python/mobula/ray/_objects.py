@@ -18,7 +18,7 @@ from ._program import context
 from ._refs import ObjectRef, adopted, await_news, has_failed
 from .exceptions import _translated
 
-# After waiting this long for one result of a list, `get` watches the later ones for failures.
+# After waiting this long for one result of a list, `get` watches the later results for failures.
 IN_ORDER_S = 0.1
 
 _latest_rest = objects.LatestRest()
@@ -127,7 +127,7 @@ def cancel(ref: Any, *, force: bool = False, recursive: bool = True) -> None:
 
 
 def _reduce_small(array: Any) -> Any:
-    """Aligns a small array as Ray does. Large ones are aligned anyway, because they are shared."""
+    """Aligns a small array as Ray does. Large arrays are aligned anyway, because they are shared."""
     if array.nbytes >= INLINE_BYTES_MAX or array.dtype.hasobject or not array.dtype.itemsize:
         return None
     order = "F" if array.flags.fnc else "C"

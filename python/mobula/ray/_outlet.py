@@ -1,6 +1,6 @@
 """Sends the items of a running generator to its mailbox.
 
-A generator waits until each item has arrived, so that its crash loses none. Only one that has yielded
+A generator waits until each item has arrived, so that its crash loses none. Only a generator that has yielded
 many items in quick succession continues at once, and its items travel in batches.
 """
 
@@ -20,7 +20,7 @@ from ._items import Item, Stored, packed
 
 # Batches begin after this many items.
 UNBATCHED_ITEMS = 32
-# An item waits this long for others. One that took longer to compute does not wait.
+# An item waits this long for others. An item that took longer to compute does not wait.
 BATCH_S = 0.001
 # A batch ends with the item that reaches this size.
 BATCH_BYTES = 32 << 10

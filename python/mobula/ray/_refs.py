@@ -136,7 +136,7 @@ class Part(ObjectRef[Any]):
         self._task._cancel(force=force, recursive=recursive)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """One that stands for its task takes that along, so that any process can cancel it."""
+        """A reference that stands for its task takes that along, so that any process can cancel it."""
         if self._key != self._task._key or not pickling.carries_handles():
             return super().__reduce__()
         return Part, (ObjectRef(self._handle, self._name, self._is_task, self._key), self._task)

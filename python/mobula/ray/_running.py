@@ -90,7 +90,10 @@ class Task:
 
 
 class Host:
-    """The base of the class that Mobula runs for an actor. Its methods call those of the user's instance."""
+    """The base of the class that Mobula runs for an actor.
+
+    Its methods call the methods of the user's instance.
+    """
 
     __ray_class__: type
     __ray_is_async__: bool
@@ -133,7 +136,7 @@ def _lanes_of(limits: Mapping[str | None, int], is_async: bool) -> dict[str | No
     """Gives each concurrency group threads or an event loop of its own, so that none can block another."""
     from .._actors.concurrency import EventLoop, Threads
 
-    # On the thread of a running loop, Python 3.9 would bind the parts of a new loop to that one.
+    # On the thread of a running loop, Python 3.9 would bind the parts of a new loop to the running loop.
     kind, maker = EventLoop if is_async else Threads, Threads(1)
     return {name: maker.submit(partial(kind, limit)).result() for name, limit in limits.items()}
 

@@ -19,7 +19,7 @@ class RayError(errors.MobulaError):
 
 
 class RayTaskError(RayError):
-    """A task raised the exception `cause`. What `get` raises also derives from the class of that one."""
+    """A task raised the exception `cause`. What `get` raises also derives from the class of `cause`."""
 
     def __init__(self, function_name: str, traceback_str: str, cause: BaseException) -> None:
         self.function_name, self.traceback_str, self.cause = function_name, traceback_str, cause

@@ -34,7 +34,7 @@ class Attempt:
         listeners: list[Callable[[Report], object]],
     ) -> None:
         self.members, self.result, self.saver, self.listeners = members, result, saver, listeners
-        #: The calls that return messages, with their ranks. Those of one rank are in order.
+        #: The calls that return messages, with their ranks. The calls of one rank are in order.
         self.calls: dict[ObjectRef[Any], int] = {}
         #: The messages that have yet to be handled.
         self.inbox: deque[tuple[int, bytes]] = deque()

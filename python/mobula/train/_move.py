@@ -32,7 +32,7 @@ class Move:
         tell("ask", None)
 
     def answer(self, rank: int, latest: float = -math.inf) -> None:
-        """Takes the answer of a worker. One that has ended needs to give none."""
+        """Takes the answer of a worker. A worker that has ended needs to give none."""
         if rank in self.unanswered:
             self.unanswered.remove(rank)
             self.agreed = max(self.agreed, latest)
@@ -50,7 +50,7 @@ class Move:
         self.deadline = min(self.deadline, monotonic() + seconds)
 
     def is_over(self, newest: Checkpoint | None, steps: dict[int, float], has_one_stopped: bool) -> bool:
-        """Whether to stop the workers now. `steps` has the last report of those that still run."""
+        """Whether to stop the workers now. `steps` has the last report of the workers that still run."""
         if newest is not None and newest is not self.before:
             # A handler of SIGTERM may save any step before it ends its worker.
             if has_one_stopped or (not self.unanswered and newest.step > self.agreed):

@@ -25,7 +25,7 @@ class Orders:
         #: The highest step that the function has named.
         self.latest: Any = -math.inf
         self.is_asked = False
-        #: The function is to save its state at the first step after this one.
+        #: The function is to save its state at the first step after this step.
         self.agreed: Any = math.inf
         self.has_agreed = threading.Event()
         self.is_drained = False

@@ -16,7 +16,7 @@ class Seat(NamedTuple):
 
 
 def seats(members: Sequence[Member], shared: dict[str, str], *, isolate_gpus: bool = False) -> list[Seat]:
-    """Returns the seat of each member, given those of one host in a row."""
+    """Returns the seat of each member, given the members of one host in a row."""
     hosts = _hosts(members, isolate_gpus)
     numbers = {host: number for number, host in enumerate(dict.fromkeys(hosts))}
     local: dict[Any, list[Member]] = {host: [] for host in numbers}

@@ -31,7 +31,10 @@ def load(checkpoints: Path) -> Result:
 
 
 class Saver:
-    """Writes checkpoints on a thread. One that is overtaken by a newer one while it waits is left out."""
+    """Writes checkpoints on a thread.
+
+    A checkpoint that is overtaken by a newer one while it waits is left out.
+    """
 
     def __init__(self, checkpoints: Path, keep: int) -> None:
         self.place, self.keep = open_place(checkpoints), keep
@@ -45,7 +48,7 @@ class Saver:
         self.thread.start()
 
     def resume(self) -> Result:
-        """Makes sure that this run can write here, and returns what earlier ones have left."""
+        """Makes sure that this run can write here, and returns what earlier runs have left."""
         with failing_to("write to", self.place):
             self.turn = self.place.claim()
         result = _newest(self.place)
@@ -55,7 +58,7 @@ class Saver:
         return result
 
     def save(self, result: Result) -> None:
-        """Starts to write the result's checkpoint if it is new. Raises the error of an earlier one."""
+        """Starts to write the result's checkpoint if it is new. Raises the error of an earlier write."""
         if self.error:
             raise self.error
         if result.checkpoint and result.checkpoint is not self.newest:
@@ -102,7 +105,7 @@ class Saver:
         with self.place.writing(f"step-{int(step):09}.zip") as file, ZipFile(file, "w") as archive:
             for name, part in parts.items():
                 archive.writestr(f"{name}.pickle", part)
-        # Any later ones are damaged, and must not take the place of good ones.
+        # Any later checkpoints are damaged, and must not take the place of good ones.
         for name in [name for other, name in _listed(self.place) if other <= step][self.keep :]:
             self.place.remove(name)
 

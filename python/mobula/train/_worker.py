@@ -144,7 +144,7 @@ def _run(connection: socket.socket) -> None:
         value = _call(session)
         outcome = _message("stopped", None) if session.orders.is_warned else _message("done", value)
     except BaseException as error:
-        # The driver is about to stop all workers, and this one is already on its way out.
+        # The driver is about to stop all workers, and this worker is already on its way out.
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
         outcome = _message("raised", raised.pack(error, task_name.get()))
     session.send_bytes(outcome)

@@ -91,7 +91,7 @@ class Agent:
         self.attempt.relay.tell(Start(modules, setup, session.depth, devices, *numbers))
 
     def poll(self) -> list[bytes]:
-        """Returns the next pickled messages, if some come soon. The last one has the exit status."""
+        """Returns the next pickled messages, if some come soon. The last message has the exit status."""
         assert self.attempt is not None
         messages = self.attempt.take(POLL_S)
         return self._news_of_drain() + messages

@@ -65,8 +65,8 @@ def run(
     `isolate_gpus`, which needs `gpus`, it sees only its own, from `cuda:0` on, and its `LOCAL_RANK` is 0.
 
     With `checkpoints`, a folder or `s3://bucket/prefix`, the newest `keep` states are stored there, and the
-    run continues from the newest one that it finds. `on_report` is called in this process with each `Report`
-    as it arrives, and `progress` prints the latest metrics.
+    run continues from the newest state that it finds. `on_report` is called in this process with each
+    `Report` as it arrives, and `progress` prints the latest metrics.
 
     When a node is drained, or joins while there are fewer workers than wanted, the workers stop at their next
     state and continue from it; see `Worker.should_save`. That counts as no restart.

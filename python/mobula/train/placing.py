@@ -25,7 +25,7 @@ class Member(NamedTuple):
     agent: ActorHandle
     host: str
     port: int
-    #: Equal for the members that can see each other's GPUs, or without GPUs for those of one host.
+    #: Equal for the members that can see each other's GPUs, or without GPUs for the members of one host.
     machine: str = ""
     #: The names of its GPUs, as in CUDA_VISIBLE_DEVICES.
     gpus: Sequence[str] = ()
@@ -59,7 +59,7 @@ class Room:
 
     def _is_placed(self) -> bool:
         nodes = {node for pool in self.pools for node in pool.nodes()}
-        # A bundle for which no other node has room stays on one that is being drained.
+        # A bundle for which no other node has room stays on a node that is being drained.
         return None not in nodes and not any(it["draining"] for it in status()["nodes"] if it["id"] in nodes)
 
 

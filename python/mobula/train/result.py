@@ -33,11 +33,12 @@ class Result:
     def __init__(self) -> None:
         #: What the function returned, by rank.
         self.values: list[Any] = []
-        #: The reports, without those of steps that were repeated after a restart.
+        #: The reports, without the reports of steps that were repeated after a restart.
         self.reports: list[Report] = []
         #: The cause of each restart.
         self.failures: list[Exception] = []
-        #: How often the workers have stopped for a drain, or to let further ones join. These are no restarts.
+        #: How often the workers have stopped for a drain, or to let further workers join. These are no
+        #: restarts.
         self.moves = 0
         self.checkpoint: Checkpoint | None = None
         self._shards: dict[int, dict[int, bytes]] = {}

@@ -38,7 +38,8 @@ impl WorkflowArgs {
 
 #[cfg(feature = "durable")]
 impl WorkflowArgs {
-    /// Starts a node whose programs reach workflows and streams, and which hosts those of its apps.
+    /// Starts a node whose programs reach workflows and streams, and which hosts the workflows and
+    /// streams of its apps.
     pub(crate) async fn start(
         &self,
         mut node: PythonNode,

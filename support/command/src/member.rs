@@ -71,7 +71,8 @@ impl MemberArgs {
 }
 
 /// Waits until a node that is joining knows what the other members offer. Returns false if it has
-/// met none of them within `timeout`. It waits as long again for the members that this one knows.
+/// met none of them within `timeout`. It waits as long again for the members that the first member it
+/// has met knows.
 pub async fn learn_members(node: &Node, timeout: Duration) -> bool {
     if !node.until(timeout, |members| members.iter().skip(1).any(has_record)).await {
         return false;

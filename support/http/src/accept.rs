@@ -20,8 +20,8 @@ use crate::warnings;
 
 /// The pause after a failed `accept`, which usually means that no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a connection may be idle while the listener is full or closing. For those beyond the limit,
-/// this is thus the time for the handshake and the headers.
+/// How long a connection may be idle while the listener is full or closing. For connections beyond the
+/// limit, this is thus the time for the handshake and the headers.
 pub(crate) const IDLE_GRACE: Duration = Duration::from_secs(1);
 /// How often a full listener looks for idle connections.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_millis(50);

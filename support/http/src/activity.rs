@@ -34,7 +34,7 @@ impl Activity {
         Self { opened: Instant::now(), state: AtomicU64::new(0) }
     }
 
-    /// Marks the connection as busy. For one that is condemned this never returns, so that no
+    /// Marks the connection as busy. For a connection that is condemned this never returns, so that no
     /// handler is started only to be dropped.
     pub(crate) async fn begin(&self) {
         if self.state.swap(BUSY, Relaxed) == CONDEMNED {

@@ -30,7 +30,7 @@ use crate::tunnel::{self, Tunnel};
 use crate::upgrade::{self, CLOSING_GRACE};
 use crate::warnings;
 
-/// How long a request beyond the limit on connections waits for idle ones to be closed.
+/// How long a request beyond the limit on connections waits for idle connections to be closed.
 const PLACE_TIMEOUT: Duration = SWEEP_INTERVAL.saturating_mul(2);
 /// How long input is discarded after the last response.
 const LINGER: Duration = Duration::from_secs(1);

@@ -8,9 +8,9 @@ const RESERVE_MAX: usize = 4096;
 /// The numbers of connections that a listener holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capacity {
-    /// Those whose requests are served.
+    /// The connections whose requests are served.
     pub(crate) regular: usize,
-    /// Those that are accepted beyond them.
+    /// The connections that are accepted beyond them.
     pub(crate) extra: usize,
 }
 

@@ -117,7 +117,7 @@ impl Front {
         }
     }
 
-    /// Answers the requests of foreign pages, and those for the metrics.
+    /// Answers the requests of foreign pages, and the requests for the metrics.
     fn screen(&self, request: &mut Request<Incoming>) -> Option<Response> {
         if let Some(Err(error)) = self.sites.as_ref().map(|sites| sites.check(request)) {
             return Some(error.into_response());
@@ -147,7 +147,7 @@ impl Front {
         peer: SocketAddr,
         account: &Arc<Account>,
     ) -> Request<Bounded> {
-        // These limits replace the one of axum's extractors.
+        // These limits replace the limit of axum's extractors.
         DefaultBodyLimit::disable().apply(&mut request);
         request.extensions_mut().insert(ConnectInfo(peer));
         let hop = Hop { is_trusted: self.proxies.contains(peer.ip()), has_tls: self.has_tls };

@@ -159,7 +159,7 @@ impl Listener {
         Self { compresses: true, ..self }
     }
 
-    /// Gives every request a `tracing` span. By default, only those with the header `traceparent` get
+    /// Gives every request a `tracing` span. By default, only requests with the header `traceparent` get
     /// one. The routes of a service do this by themselves if their node exports traces.
     pub fn begin_traces(self) -> Self {
         Self { begins_traces: true, ..self }

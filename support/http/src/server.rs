@@ -108,7 +108,7 @@ impl ServerHandle {
         self.running.has_changed().is_err()
     }
 
-    /// Replaces the routes. Tokens, CORS and compression apply to `router` as to the first one, and
+    /// Replaces the routes. Tokens, CORS and compression apply to `router` as to the first router, and
     /// open requests finish with the old routes. On a closed server this has no effect.
     ///
     /// # Examples

@@ -18,7 +18,7 @@ pub fn own() -> String {
     fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
 }
 
-/// Returns the folders of the cgroup of version 2 that `own` names, and of those above it.
+/// Returns the folders of the cgroup of version 2 that `own` names, and of the cgroups above it.
 #[must_use]
 pub fn folders(root: &Path, own: &str) -> Vec<PathBuf> {
     let path = own.lines().find_map(|line| line.strip_prefix("0::/"));
@@ -37,7 +37,7 @@ pub fn memory_folders_v1(root: &Path, own: &str) -> Vec<PathBuf> {
     path.map(|path| up_to(&root.join(MEMORY_V1), path)).unwrap_or_default()
 }
 
-/// Returns the folder at `path` below `root`, and those above it up to `root`.
+/// Returns the folder at `path` below `root`, and the folders above it up to `root`.
 fn up_to(root: &Path, path: &str) -> Vec<PathBuf> {
     root.join(path.trim_start_matches('/'))
         .ancestors()

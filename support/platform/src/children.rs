@@ -20,7 +20,7 @@ const STOPPED_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Kills a process group when this is dropped, which it also is when this process is killed.
 ///
-/// The group is not known by its number then, so no other one can have taken its place.
+/// The group is not known by its number then, so no other group can have taken its place.
 #[derive(Debug)]
 pub struct Lifeline {
     _ends: Vec<OwnedFd>,
@@ -28,7 +28,7 @@ pub struct Lifeline {
 
 impl Lifeline {
     /// On the portable side, this adds a shell to the group, which is a child of this process too. The
-    /// caller collects its status with those of the others in the group.
+    /// caller collects its status with the statuses of the other processes in the group.
     ///
     /// If the system refuses to watch the group, `refused` gets the error, and the lifeline does nothing.
     ///
@@ -97,7 +97,7 @@ pub fn confine(command: &mut Command, first: RawFd) {
     let last = open.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).max();
     let confine = move || {
         for number in first..=last.unwrap_or(first) {
-            // SAFETY: the call takes only numbers, and fails for one that is not open.
+            // SAFETY: the call takes only numbers, and fails for a descriptor that is not open.
             unsafe { libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) };
         }
         Ok(())

@@ -7,8 +7,8 @@ const LONG_YIELD: Duration = Duration::from_millis(1);
 
 /// Yields the core, which the kernel could otherwise leave to this thread for milliseconds while a call waits.
 ///
-/// A thread that computes takes its whole time slice, which would starve this one. After a long yield,
-/// the core is therefore kept for twice that time.
+/// A thread that computes takes its whole time slice, which would starve the yielding thread. After a long
+/// yield, the core is therefore kept for twice that time.
 ///
 /// # Examples
 /// ```

@@ -17,7 +17,7 @@ const ONLY_PATH: Option<OFlags> = None;
 pub struct Neighbour {
     foreign: OwnedFd,
     own: OwnedFd,
-    /// The process that `own` belongs to, which is not this one after a fork.
+    /// The process that `own` belongs to, which is not this process after a fork.
     opened_by: u32,
     /// The device of all shared memory.
     device: Dev,

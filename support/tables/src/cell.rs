@@ -76,7 +76,7 @@ impl<'a> Cell<'a> {
     ///
     /// # Errors
     ///
-    /// Those of [`number`](Self::number), and [`TableError::Cell`] outside of the range.
+    /// The errors of [`number`](Self::number), and [`TableError::Cell`] outside of the range.
     pub fn number_in<T>(&self, range: RangeInclusive<T>) -> Result<T, TableError>
     where
         T: FromStr + PartialOrd + Display,

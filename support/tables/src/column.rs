@@ -50,7 +50,7 @@ impl Column {
     }
 }
 
-/// A name as it is compared; one without letters and digits stays as it is.
+/// A name as it is compared; a name without letters and digits stays as it is.
 pub(crate) fn folded(name: &str) -> String {
     let plain: String = name.chars().filter(|c| c.is_alphanumeric()).collect();
     if plain.is_empty() { name.trim().to_owned() } else { plain.to_lowercase() }

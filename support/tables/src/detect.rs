@@ -25,9 +25,9 @@ pub(crate) struct Shape {
     pub(crate) header_line: Option<u64>,
     /// The wanted columns, then the others.
     pub(crate) columns: Vec<Reading>,
-    /// What the program calls the wanted ones.
+    /// What the program calls the wanted columns.
     pub(crate) wanted: Vec<String>,
-    /// Those of all columns together.
+    /// The hints of all columns together.
     pub(crate) hints: Hints,
     pub(crate) guesses: Vec<String>,
 }
@@ -116,7 +116,7 @@ impl Detection<'_> {
         Ok(self.shape(at + 1, Some(*line), columns.collect()))
     }
 
-    /// The number of columns under the header in row `at`. The last ones may have values but no names.
+    /// The number of columns under the header in row `at`. The last columns may have values but no names.
     fn width_from(&self, at: usize) -> usize {
         let Sample { rows, width, .. } = &self.sample;
         let header = &rows[at].1;

@@ -137,7 +137,7 @@ impl<R: Read> Text<R> {
 }
 
 impl<R> Text<R> {
-    /// Where the text starts in the file, unless its bytes are others than those of the file.
+    /// Where the text starts in the file, unless its bytes are others than the bytes of the file.
     pub(crate) fn offset(&self) -> Option<u64> {
         match self {
             Self::Bytes(whole) => Some(whole.get_ref().0.position()),

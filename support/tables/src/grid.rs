@@ -26,7 +26,7 @@ pub struct Notation(pub(crate) Arc<Shape>);
 #[derive(Debug)]
 pub struct Grid {
     shape: Arc<Shape>,
-    /// Its rows are the good ones only.
+    /// Its rows are the good rows only.
     records: Records,
     /// Each with its index among all rows.
     refused: Vec<(usize, TableError)>,
@@ -159,12 +159,12 @@ impl<'a> Row<'a> {
         self.record.line
     }
 
-    /// The cell of a column: first the wanted ones, then the others, as in
+    /// The cell of a column: first the wanted columns, then the others, as in
     /// [`Layout::columns`](crate::Layout::columns).
     ///
     /// # Panics
     ///
-    /// If the table has no column `at`. It has the wanted ones, whatever the file says.
+    /// If the table has no column `at`. It has the wanted columns, whatever the file says.
     #[inline]
     pub fn cell(&self, at: usize) -> Cell<'a> {
         let column = &self.grid.shape.columns[at];
@@ -182,7 +182,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// A row must have a cell for each column, and may have empty ones after them.
+/// A row must have a cell for each column, and may have empty cells after them.
 #[inline]
 fn check_width(records: &Records, row: Record, shape: &Shape) -> Option<TableError> {
     let (width, cells) = (shape.columns.len(), row.width as usize);

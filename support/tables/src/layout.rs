@@ -33,7 +33,7 @@ pub struct Layout {
     pub header_line: Option<u64>,
     /// The columns that were wanted, in that order, then all others; as the header names them.
     pub columns: Vec<String>,
-    /// What the program calls the wanted ones.
+    /// What the program calls the wanted columns.
     pub(crate) wanted: Vec<String>,
     pub(crate) hints: Hints,
 }

@@ -87,7 +87,7 @@ impl Segment {
 }
 
 impl SegmentLines {
-    /// How many there are, including those that cannot be read.
+    /// How many lines there are, including those that cannot be read.
     pub fn count(&self) -> usize {
         self.lines.len()
     }

@@ -30,7 +30,7 @@ pub struct Options {
     pub missing: Option<Vec<String>>,
     /// How the characters are stored. A byte-order mark takes precedence.
     pub encoding: Option<Encoding>,
-    /// Whether the spaces around a cell are dropped. Those inside of its quotes stay.
+    /// Whether the spaces around a cell are dropped. Spaces inside of its quotes stay.
     pub trim: bool,
     /// Guesses as the first release did, which refused fewer doubts. It is for work that was begun then.
     #[doc(hidden)]

@@ -12,7 +12,7 @@ use crate::preamble::{self, NumberedRow};
 use crate::records::{Dialect, Records, shown};
 use crate::segments::Segment;
 
-/// Where several would do, the last one is taken: commas occur in text and numbers, tabs hardly.
+/// Where several would do, the last separator is taken: commas occur in text and numbers, tabs hardly.
 const SEPARATORS: [u8; 4] = *b",|;\t";
 
 /// The first rows, if `separator` is the right one.

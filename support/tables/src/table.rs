@@ -61,7 +61,7 @@ impl<R: Read> Table<R> {
     ///
     /// # Errors
     ///
-    /// Those of `open`. The error for a doubt names the option that settles it.
+    /// The errors of `open`. The error for a doubt names the option that settles it.
     pub fn with_options(
         bytes: R,
         wanted: &[Column],

@@ -67,8 +67,8 @@ impl Marks {
             .try_for_each(|mark| Err(Error::new_spanned(mark, why)))
     }
 
-    /// Removes the attributes of serde from the parameters. Only those that concern names are possible, since the
-    /// arguments of `new` are also written as a tuple.
+    /// Removes the attributes of serde from the parameters. Only attributes that concern names are possible,
+    /// since the arguments of `new` are also written as a tuple.
     pub(super) fn accept_aliases_and_defaults(&mut self) -> Result<()> {
         for attribute in self.parameters.iter_mut().flat_map(|marks| marks.serde.drain(..)) {
             attribute.parse_nested_meta(|option| {

@@ -163,7 +163,7 @@ impl Leaving<'_> {
     /// Registers the reply for sending, and returns its call number.
     pub(super) fn register(self, context: &mut EncodeContext<'_>) -> Result<CallId, Why> {
         if context.mode.is_checkpoint {
-            // Its caller gets an error when this run ends, so the next one finds nobody waiting.
+            // Its caller gets an error when this run ends, so the next run finds nobody waiting.
             return Ok(CallId { origin: context.carrier.node(), number: UNWANTED });
         }
         if context.mode.is_stored {

@@ -29,7 +29,7 @@ struct Comparison<'a> {
     passed: BTreeMap<Difference<'a>, BTreeMap<Whereabouts<'a>, bool>>,
 }
 
-/// The fields that are gone, each with whether it has a value other than `None`, and those of the new struct.
+/// The fields that are gone, each with whether it has a value other than `None`, and the fields of the new struct.
 type Difference<'a> = (Vec<(&'a str, bool)>, Vec<&'a str>);
 
 /// What tells the types of two structs with the same fields apart.
@@ -183,7 +183,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Returns a new field that could hold a value like that of an old one, or that has been a part of it.
+    /// Returns a new field that could hold a value like that of an old field, or that has been a part of it.
     fn successor(&self, old: &'a Entry<'a>, added: &[Named<'a>]) -> Option<&'a str> {
         let parts = Fields::of(&old.value).map(|parts| parts.by_name).unwrap_or_default();
         let values = [Some(&self.written[old.value_at.clone()]), plainest_like(&old.value)];

@@ -210,7 +210,7 @@ impl<'de, 's> Reader<'de, 's> {
         Token::Text(label)
     }
 
-    /// Returns the name by which a type that takes those `among` knows a field or a variant.
+    /// Returns the name by which a type that takes the names `among` knows a field or a variant.
     fn known_name(&mut self, name: &'de str, among: &'static [&'static str]) -> &'de str {
         if let Some(labels) = &mut self.labels {
             labels.push(Label { name, at: self.item_at, among });

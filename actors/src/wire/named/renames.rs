@@ -2,16 +2,16 @@
 //!
 //! Serde ignores a field that it does not know, and gives a missing one its default. A renamed field would
 //! therefore lose its value without an error. Names cannot tell the two cases apart, so a struct is refused
-//! if a field that it lacks could hold the value of one that it ignores, or if it finds none of its fields. This
+//! if a field that it lacks could hold the value of a field that it ignores, or if it finds none of its fields. This
 //! needs no `Serialize`, unlike `losses`, which does the same where serde hides the fields.
 
 use super::{Item, Target, malformed, walk};
 use crate::wire::erased::Error;
 use crate::wire::shape::{Node, What, shown};
 
-/// Checks the `count` fields at the start of `rest` for a struct that has `fields`. Serde lists aliases among those,
-/// so a name that is missing may be no field at all. Returns the refusal that holds in that case, unless `losses` can
-/// tell.
+/// Checks the `count` fields at the start of `rest` for a struct that has `fields`. Serde lists aliases among
+/// `fields`, so a name that is missing may be no field at all. Returns the refusal that holds in that case, unless
+/// `losses` can tell.
 #[cold]
 pub(super) fn check_renames(
     mut rest: &[u8],

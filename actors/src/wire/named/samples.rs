@@ -21,7 +21,8 @@ pub(crate) fn extremes(named: &[u8]) -> Vec<Vec<u8>> {
     [true, false].into_iter().filter_map(with).chain(emptied).collect()
 }
 
-/// Returns the value with `None` for each outermost option, or only for those of a number, a text or the like.
+/// Returns the value with `None` for each outermost option, or only for the options of a number, a text or the
+/// like.
 fn with_none(named: &[u8], is_any: bool) -> Option<Vec<u8>> {
     let (mut rest, mut bytes) = (named, Vec::new());
     while !rest.is_empty() {

@@ -1,7 +1,7 @@
 //! Finds what serde can derive and postcard cannot carry, so that it is named before it fails.
 //!
 //! A value that is written by position has neither names nor types. A type that asks for them cannot be
-//! read from it, and a field that is left out shifts those behind it.
+//! read from it, and a field that is left out shifts the fields behind it.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -102,7 +102,7 @@ fn disturb(folder: &Path, first_victim: usize) -> Outcome<()> {
     Ok(())
 }
 
-/// Returns when the node listens, so that the next one can join it.
+/// Returns when the node listens, so that the next node can join it.
 fn start(folder: &Path, number: usize) -> Outcome<Child> {
     let mut node = Command::new(std::env::current_exe()?)
         .arg("node")

@@ -118,7 +118,7 @@ impl Bench {
         matches!(self, Self::Csv | Self::CsvOneFile | Self::JsonLines)
     }
 
-    /// Returns the bench whose input this one reads, and whose result it must have.
+    /// Returns the bench whose input this bench reads, and whose result it must have.
     fn job(self) -> Self {
         match self {
             Self::RowsPython | Self::RayDataRows => Self::Rows,

@@ -150,7 +150,8 @@ fn short_completion(id: u64) -> Request {
     Request { path: "/v1/completions", headers: "", body, expected: "choices".into() }
 }
 
-/// Counts those of this namespace. A process that has ended has no command line.
+/// Counts the llama-server processes of this namespace. A process that has ended has no command
+/// line.
 fn llama_servers() -> Outcome<usize> {
     let commands =
         fs::read_dir("/proc")?.flatten().flat_map(|it| fs::read(it.path().join("cmdline")));

@@ -19,7 +19,7 @@ use crate::servers::ADDRESS;
 /// At 100 ms a request, a replica is too slow to be sent requests beyond its concurrency.
 const IN_HAND_MAX: usize = 16;
 const NEIGHBOURS_S: f64 = 20.0;
-/// How long the stalled reader and the idle sockets stay, before new ones take their place.
+/// How long the stalled reader and the idle sockets stay, before new connections take their place.
 const STAY_S: f64 = 10.0;
 
 pub async fn asgi_updates() -> Outcome<Value> {

@@ -47,7 +47,7 @@ impl Load {
         Self { events, span_ms: LIVE_MS, ..Self::sorted(scale) }
     }
 
-    /// Returns the time from the first event to this one.
+    /// Returns the time from the first event to the event `id`.
     pub(crate) fn offset_ms(&self, id: u64) -> u64 {
         id * self.span_ms / self.events
     }

@@ -183,7 +183,7 @@ impl Results {
     }
 }
 
-/// The keys of the other nodes lie beside that of this one.
+/// The keys of the other nodes lie beside the key of this node.
 fn builder(
     job: Stream<Features>,
     nodes: u16,

@@ -19,7 +19,7 @@ impl<N: Copy + Ord + Debug> Council<N> {
         self.withdraw(now, self.me, out);
     }
 
-    /// Returns the members that could be elected without this one, the first in line first.
+    /// Returns the members that could be elected without this member, the first in line first.
     #[must_use]
     pub fn successors(&self) -> Vec<N> {
         if !self.charter.elect(|node| self.is_other_that_stays(node)) {
@@ -65,7 +65,7 @@ impl<N: Copy + Ord + Debug> Council<N> {
             }
     }
 
-    /// Makes the living members the council if it [lacks its quorum](Self::lacks_quorum), with this one as its root.
+    /// Makes the living members the council if it [lacks its quorum](Self::lacks_quorum), with this member as its root.
     ///
     /// The others can no longer agree to that, so CO-1 to CO-3 hold only if they have gone no further on their own. The
     /// driver must have evidence from outside the council, such as an answer from most nodes of the cluster.

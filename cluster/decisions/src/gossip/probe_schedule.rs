@@ -2,8 +2,8 @@
 //!
 //! In SWIM, each member checks each neighbour once per round. A ping and its acknowledgement check
 //! both sides, so in a large cluster without news, a pair shares one probe: both derive the time of
-//! the next one from the last, and the first to reach that time sends it. This saves about a third
-//! of the probes, and a silent member is suspected a fifth of a period later.
+//! the next probe from the last, and the first to reach that time sends it. This saves about a
+//! third of the probes, and a silent member is suspected a fifth of a period later.
 
 use super::Peer;
 use super::swim::Swim;

@@ -27,7 +27,7 @@ const HASH_BITS: u32 = 55;
 pub(super) struct ProfileId([u32; 2]);
 
 impl ProfileId {
-    /// The id that replaces this one, or this one if nothing has changed.
+    /// The id that replaces this id, or this id if nothing has changed.
     pub(super) fn next(self, hash: u64, draining: bool) -> Self {
         if (self.hash(), self.is_draining()) == (hash, draining) {
             return self;
@@ -95,7 +95,8 @@ impl Profiles {
         self.missing.is_empty()
     }
 
-    /// Missing hashes from a random one on, so that those which no peer has cannot block the others.
+    /// Missing hashes from a random one on, so that the hashes which no peer has cannot block the
+    /// others.
     pub(super) fn some_missing(&self, rng: &mut Rng) -> Vec<u64> {
         let first = rng.below(1 << HASH_BITS);
         let all = self.missing.range(first..).chain(self.missing.range(..first));

@@ -71,8 +71,8 @@ impl<P: Peer> Swim<P> {
         }
     }
 
-    /// Profiles stand in for records only in a large cluster. Announces those that have come before it
-    /// became one, because the records of their members may never follow (GP-2).
+    /// Profiles stand in for records only in a large cluster. Announces the profiles that have come
+    /// before it became one, because the records of their members may never follow (GP-2).
     pub(super) fn follow_size(&mut self, out: &mut Vec<Output<P>>) {
         let is_large = self.is_large();
         if !std::mem::replace(&mut self.was_large, is_large) && is_large {

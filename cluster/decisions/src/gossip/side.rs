@@ -2,7 +2,7 @@
 //! for a large cluster.
 //!
 //! The table overstates a side: a node that is cut off probes slowly, and takes long to find all that
-//! are missing. So it pings every member when a verdict is near, and counts those that answer. A
+//! are missing. So it pings every member when a verdict is near, and counts the members that answer. A
 //! verdict of a minority keeps that count, because the sides mix when the partition heals.
 
 use std::collections::BTreeSet;

@@ -143,7 +143,7 @@ impl<K: Ord> Places<K> {
         self.taken.get(key).copied()
     }
 
-    /// Returns the place of `key`. A new key gets a free one, or else the one after the last.
+    /// Returns the place of `key`. A new key gets a free place, or else the place after the last.
     #[inline(never)]
     fn take(&mut self, key: K) -> usize {
         let count = self.taken.len();

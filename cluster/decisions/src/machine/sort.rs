@@ -31,7 +31,7 @@ impl<T> SharedSort<T> for [T] {
     }
 }
 
-/// Returns for each place in turn with which later one it must be swapped.
+/// Returns for each place in turn with which later place it must be swapped.
 fn swaps(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
     if len < 2 {
         return Vec::new();

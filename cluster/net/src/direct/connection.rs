@@ -54,7 +54,8 @@ pub(super) struct Next {
     pub(super) has_more: bool,
     pub(super) reads: bool,
     pub(super) writes: bool,
-    /// Several messages are likely to be pushed soon, as answers to those that have arrived or as before.
+    /// Several messages are likely to be pushed soon, as answers to the messages that have arrived or as
+    /// before.
     pub(super) expects_burst: bool,
     /// The turn has moved a part of a transfer while calls are under way.
     pub(super) gives_way: bool,
@@ -251,7 +252,8 @@ impl Connection {
         Ok(if self.flush()?.is_pending() { blocked } else { Next { has_more, ..Next::default() } })
     }
 
-    /// Seals the messages of one turn, or the `BYE` behind the last one. Returns whether there may be more.
+    /// Seals the messages of one turn, or the `BYE` behind the last message. Returns whether there may be
+    /// more.
     fn seal_messages(&mut self, direct: &Direct, budget: usize) -> io::Result<bool> {
         let queue = Some(direct.link.queue(direct.lane)).filter(|_| direct.sends_messages());
         let ends_early = self.is_idle || direct.reading() == Stage::Ended;

@@ -7,8 +7,8 @@
 //!
 //! No task owns the [`connection`]. A sender that finds it idle writes at once, and a task on the runtime
 //! of the actors does the rest, so that a call passes no other thread. A second task on the runtime of
-//! the network sends the heartbeats, and takes over while handlers block the first one ([`tasks`]).
-//! While calls overtake large messages, those follow the [`pacing`] of the peer.
+//! the network sends the heartbeats, and takes over while handlers block the first task ([`tasks`]).
+//! While calls overtake large messages, the large messages follow the [`pacing`] of the peer.
 //!
 //! - **DC-1** A direct connection is accepted only from a peer with an open link, and ends with that link.
 //! - **DC-2** N-4, N-5 and N-9 hold while a lane switches to a direct connection and back.
@@ -109,13 +109,13 @@ impl Direct {
         self.is_over.load(Ordering::Acquire)
     }
 
-    /// Begins to deliver messages. All earlier ones of the lane must have been delivered.
+    /// Begins to deliver messages. All earlier messages of the lane must have been delivered.
     pub(super) fn open_reading(&self) {
         self.reading.advance(Stage::Open);
         self.ring();
     }
 
-    /// Begins to take messages from the queue. All earlier ones of the lane must have been written.
+    /// Begins to take messages from the queue. All earlier messages of the lane must have been written.
     pub(super) fn open_writing(&self) {
         self.writing.advance(Stage::Open);
         self.ring();

@@ -14,7 +14,7 @@ use crate::limits::{FRAME_HANDLING_TIME, PING_AFTER_BYTES, PINGS_MAX};
 
 #[derive(Default)]
 pub(super) struct Pacing {
-    /// When each unanswered ping was sent. The last one has the number `latest`.
+    /// When each unanswered ping was sent. The last ping has the number `latest`.
     unanswered: VecDeque<Instant>,
     latest: u64,
     /// The bytes of large frames since the last ping.

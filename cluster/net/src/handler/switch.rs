@@ -50,7 +50,7 @@ impl LaneHandler {
         let Switches { calls, outbound_bulk, transfers, is_call_lane_resting, .. } =
             &mut self.switches;
         let is_busy = transfers.is_some_and(|transfers| transfers >= BUSY_TRANSFERS);
-        // Only one side dials, and this one is known to reach the other.
+        // Only one side dials, and this side is known to reach the other.
         let dials_calls = matches!(self.origin, Origin::Dialed { .. }) && link.address().is_some();
         if dials_calls && is_busy && !*is_call_lane_resting && calls.is_unused() {
             *transfers = None;
@@ -136,7 +136,7 @@ impl Switches {
         self.calls.direct().is_some_and(|direct| direct.writing() != Stage::Ended)
     }
 
-    /// Whether the frames that have arrived on `lane` must wait for those of a direct connection.
+    /// Whether the frames that have arrived on `lane` must wait for the frames of a direct connection.
     pub(super) fn is_resting(&self, lane: Lane) -> bool {
         lane == Lane::Call && self.is_call_lane_resting
     }

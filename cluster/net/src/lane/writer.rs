@@ -39,9 +39,9 @@ pub(crate) struct Writer {
 /// Messages in a batch.
 #[derive(Debug)]
 enum Unwritten {
-    /// One whose first frame begins at `start`.
+    /// A message whose first frame begins at `start`.
     Message { start: usize, message: Message },
-    /// Small ones, whose frames lie between the two places.
+    /// Small messages, whose frames lie between the two places.
     Frames { start: usize, end: usize, messages: usize, bytes: usize },
 }
 
@@ -213,7 +213,7 @@ impl Unwritten {
         }
     }
 
-    /// Those of which no byte was handed to the socket: none that begins before `at`.
+    /// The messages of which no byte was handed to the socket: none that begins before `at`.
     fn into_messages(self, out: &Bytes, at: usize) -> Vec<Message> {
         let (mut start, end) = match self {
             Self::Message { message, .. } => return vec![message],

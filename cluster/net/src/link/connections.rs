@@ -1,4 +1,5 @@
-//! What the connections of a link know of each other: the one for bulk data, and the direct ones.
+//! What the connections of a link know of each other: the connection for bulk data, and the direct
+//! connections.
 
 use std::io;
 use std::sync::Arc;

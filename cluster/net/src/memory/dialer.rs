@@ -20,7 +20,7 @@ use crate::hub::{Claim, Command, Hub};
 use crate::start::{announce, new_hub};
 use crate::{DialOutcome, Inbound, Link, Net, NetConfig, NetError};
 
-/// Port 0 becomes the first one from here on that no node has had.
+/// Port 0 becomes the first port from here on that no node has had.
 const FIRST_PORT: u16 = 7001;
 
 /// A connection that carries a link.
@@ -74,7 +74,7 @@ pub(crate) fn start(
     })
 }
 
-/// Starts a task for each connection. They end with this one.
+/// Starts a task for each connection. They end with this task.
 async fn serve(
     hub: Arc<Hub>,
     network: MemoryNetwork,

@@ -54,7 +54,7 @@ pub(super) enum Content {
     Pong(u64),
 }
 
-/// Those that TCP does not have mean what the frames in [`kind`](crate::hello::kind) mean.
+/// The packets that TCP does not have mean what the frames in [`kind`](crate::hello::kind) mean.
 pub(super) enum Packet {
     /// Brings a listener its end of a new connection.
     Connect(Box<Socket>),
@@ -97,7 +97,7 @@ impl Socket {
         Self { network, own_key, peer_key, inbox, peer, streams }
     }
 
-    /// Sends a packet that no earlier or later one of any lane overtakes.
+    /// Sends a packet that no earlier or later packet of any lane overtakes.
     pub(super) fn send(&mut self, packet: Packet) {
         let earliest =
             self.streams.iter().map(|stream| stream.last_due).fold(Instant::now(), Ord::max);

@@ -4,8 +4,8 @@
 //! this table by verb, and a test compares the two.
 //!
 //! Invariants:
-//! - **RQ-1** A request of another node enters a mailbox only if its row permits that. One without a row is
-//!   refused.
+//! - **RQ-1** A request of another node enters a mailbox only if its row permits that. A request without a
+//!   row is refused.
 //! - **RQ-2** No request that destroys state or runs code is open to every member or to a plain client,
 //!   unless it takes a secret.
 
@@ -22,7 +22,8 @@ pub type Row = (&'static [&'static str], Guard, Effect);
 /// What a member needs to send a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// Nothing. The request concerns the sender itself, or follows from one that was permitted earlier.
+    /// Nothing. The request concerns the sender itself, or follows from a request that was permitted
+    /// earlier.
     Anybody,
     /// A secret that the request carries, and that only the owner of the work hands out.
     Secret,
@@ -56,7 +57,7 @@ const ENTITY: &[Row] = &[
     (&["Erase"], Right(End), DestroysState),
 ];
 
-/// The protocols by name, with their requests. One without any takes nothing from other nodes.
+/// The protocols by name, with their requests. A protocol without any takes nothing from other nodes.
 #[rustfmt::skip]
 pub const REQUESTS: &[(&str, &[Row])] = &[
     // The node itself.
@@ -247,7 +248,8 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ]),
 ];
 
-/// Returns the rows of a protocol whose name begins with `mobula.`. One that is not listed needs `code`.
+/// Returns the rows of a protocol whose name begins with `mobula.`. A protocol that is not listed needs
+/// `code`.
 pub(crate) fn rows_of(protocol: &str) -> &'static [Row] {
     REQUESTS.iter().find(|(name, _)| *name == protocol).map_or(CODE, |(_, rows)| rows)
 }

@@ -19,7 +19,8 @@ impl NodeBuilder {
     }
 
     /// Declares that this node cannot be dialled, for example behind NAT. It connects directly to the
-    /// members that listen, and to other relayed ones through any [relay](Self::relay). Off by default.
+    /// members that listen, and to other relayed nodes through any [relay](Self::relay). Off by
+    /// default.
     ///
     /// [`start`](Self::start) fails without the feature `relay`, or if the node has an address to
     /// listen on or to announce.

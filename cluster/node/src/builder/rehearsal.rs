@@ -23,11 +23,12 @@ use crate::trees::stored_spec::StoredSpec;
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
 static REHEARSING: OnceLock<(PathBuf, Mutex<Rehearsal>)> = OnceLock::new();
-/// The types of this program so far, and those of the running nodes.
+/// The types of this program so far, and the types of the running nodes.
 static TYPES: OnceLock<(Mutex<Description>, Vec<Outline>)> = OnceLock::new();
 
 impl NodeBuilder {
-    /// Under `mobula check`, compares this node with the running ones, and returns one that does nothing.
+    /// Under `mobula check`, compares this node with the running nodes, and returns a node that does
+    /// nothing.
     pub(super) async fn unless_rehearsing(self) -> Result<Self, NodeError> {
         let Some(directory) = std::env::var_os(Rehearsal::VARIABLE).map(PathBuf::from) else {
             return Ok(self);

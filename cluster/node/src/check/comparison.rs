@@ -31,9 +31,9 @@ pub(super) struct Samples {
 /// Which version has written the values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// The one that runs.
+    /// The version that runs.
     OldToNew,
-    /// The one that is to be deployed.
+    /// The version that is to be deployed.
     NewToOld,
 }
 
@@ -75,12 +75,12 @@ impl Description {
         Outline { types, facts: self.facts.clone() }
     }
 
-    /// Returns the facts of another version, for the extensions of this one.
+    /// Returns the facts of another version, for the extensions of this version.
     pub(crate) fn facts_of(&self, other: &Outline) -> Self {
         Self::with_facts(&self.engine, other.facts.clone())
     }
 
-    /// Reads the values of another version as this one would.
+    /// Reads the values of another version as this version would.
     pub(crate) fn read(&self, other: &Outline, direction: Direction) -> Vec<Finding> {
         let (has, is_related) = (|subject: &String| self.has(subject), self.is_related(other));
         let mut findings = BTreeSet::new();
@@ -126,8 +126,8 @@ impl Description {
         (!names.is_empty()).then(|| Finding::new(Effect::Unchecked, "topics", text))
     }
 
-    /// Whether the other version sends each method of this one under the same name. If not, one that is new to this
-    /// version may be a renamed one, which is called at once.
+    /// Whether the other version sends each method of this version under the same name. If not, a method that is
+    /// new to this version may be a renamed one, which is called at once.
     fn has_kept_methods(&self, own: &Described, theirs: &Samples) -> bool {
         let kept = BTreeSet::from_iter(theirs.values.iter().map(|value| outermost_variant(value)));
         own.analysis.values(&self.engine).iter().all(|it| kept.contains(&outermost_variant(it)))

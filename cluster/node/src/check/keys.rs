@@ -64,7 +64,7 @@ impl Description {
         }
     }
 
-    /// Says what this program would do to the keys of the running ones.
+    /// Says what this program would do to the keys of the running programs.
     pub(crate) fn findings_about_keys(&self, running: &[Outline]) -> Vec<Finding> {
         let older = running.iter().flat_map(|it| &it.types).filter_map(|it| self.read_older(it));
         let facts = running.iter().flat_map(|it| &it.facts);

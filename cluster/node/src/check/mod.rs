@@ -53,7 +53,7 @@ pub struct Description {
     facts: BTreeMap<String, String>,
     /// Stand-ins for what earlier versions have stored.
     older: Vec<Samples>,
-    /// The end of the search for those, if they are wanted.
+    /// The end of the search for the stand-ins, if they are wanted.
     pub(crate) searches_until: Option<Instant>,
 }
 

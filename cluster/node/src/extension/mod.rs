@@ -50,7 +50,7 @@ use crate::{Inner, Node};
 /// A part of a node that exchanges messages with its counterparts on the other nodes.
 ///
 /// Messages between the instances need no credit and are meant for small requests: they wait in the
-/// mailbox until the extension has handled the ones before, and a member that floods a node is
+/// mailbox until the extension has handled the earlier messages, and a member that floods a node is
 /// disconnected. Use ordinary actors for large or frequent messages; an extension can hand out
 /// references to them.
 ///
@@ -141,7 +141,7 @@ pub trait Extension: Send + Sync + 'static {
 
     /// Returns further tables for the page with this name, such as the steps of a workflow. Search
     /// and `mobula why` also ask for names that [`tables`](Self::tables) does not list, and for
-    /// those of other extensions. Tables without rows are left out.
+    /// the names of other extensions. Tables without rows are left out.
     fn details(&self, _name: &str) -> impl Future<Output = Vec<StatusTable>> + Send {
         ready(Vec::new())
     }
@@ -186,8 +186,8 @@ pub trait Extension: Send + Sync + 'static {
         ready(Ok(()))
     }
 
-    /// Updates gauges and counters. Called every 10 s. Those of [`mobula_actors::observe`] reach
-    /// every recorder that receives the metrics of the node; the macros of the crate `metrics` only
+    /// Updates gauges and counters. Called every 10 s. The gauges and counters of [`mobula_actors::observe`]
+    /// reach every recorder that receives the metrics of the node; the macros of the crate `metrics` only
     /// reach recorders of their own version.
     fn report_metrics(&self) {}
 
@@ -248,7 +248,7 @@ impl Node {
         self.cluster()?.extensions.find()
     }
 
-    /// Whether another node has a right on this one. An extension checks this before it sends data
+    /// Whether another node has a right on this node. An extension checks this before it sends data
     /// that the other node has not asked for. Without a connection the answer is false; in a large
     /// cluster, one is then opened for the next check.
     #[must_use]
@@ -258,14 +258,14 @@ impl Node {
         peers.grants(peer, right)
     }
 
-    /// Whether another node may start actors of a kind on this one, regardless of its quotas.
+    /// Whether another node may start actors of a kind on this node, regardless of its quotas.
     #[must_use]
     pub fn grants_start(&self, peer: NodeId, kind: &str) -> bool {
         let link = self.cluster().and_then(|cluster| cluster.peers.link_with_rights(peer));
         self.id() == Some(peer) || link.is_some_and(|link| link.may_start(kind, || [0; 5]).is_ok())
     }
 
-    /// Returns the [tables](Extension::tables) of all extensions on this node, and those of its topics,
+    /// Returns the [tables](Extension::tables) of all extensions on this node, and the tables of its topics,
     /// its dead letters, a lost majority and the lost state of trees if it has any.
     pub async fn extension_tables(&self) -> Vec<StatusTable> {
         let Some(cluster) = self.cluster() else { return Vec::new() };
@@ -289,7 +289,7 @@ impl Node {
         self.cluster().map(|cluster| cluster.extensions.timeline()).unwrap_or_default()
     }
 
-    /// Returns a reference to the instance of an extension on a node, which may be this one. Messages
+    /// Returns a reference to the instance of an extension on a node, which may be this node. Messages
     /// to a node without the extension are refused. Returns `None` if this node is not part of a
     /// cluster or is stopping.
     #[must_use]

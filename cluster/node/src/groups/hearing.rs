@@ -22,7 +22,7 @@ impl Groups {
             self.register_now(group).await;
             self.partners.lock().iter().copied().collect()
         } else {
-            // Gossip may not have announced all of the first ones yet.
+            // Gossip may not have announced all of the first nodes yet.
             let first = first.iter().copied().filter(|_| since.elapsed() < CATCH_UP_TIMEOUT);
             BTreeSet::from_iter(membership.living().into_iter().chain(first))
         };

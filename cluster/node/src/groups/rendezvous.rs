@@ -23,8 +23,8 @@ struct User {
 }
 
 impl Rendezvous {
-    /// Enters a user of a group and returns those with which it must exchange members, or `None` if
-    /// the table is full.
+    /// Enters a user of a group and returns the users with which it must exchange members, or
+    /// `None` if the table is full.
     pub(super) fn enter(
         &mut self,
         group: String,

@@ -142,7 +142,7 @@ impl Hosting {
             let draining = self.draining.load(Ordering::SeqCst);
             let record = Record { kinds, labels, address: address.clone(), draining, ..figures };
             self.peers.gossip(Input::LocalRecord(record));
-            // Of two concurrent calls, the one with the older figures may have published last.
+            // Of two concurrent calls, the call with the older figures may have published last.
             if self.books().version == version {
                 return;
             }

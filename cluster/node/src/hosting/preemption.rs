@@ -38,7 +38,7 @@ impl Hosting {
         true
     }
 
-    /// Ends the members of a bundle that has ended. Those that have a supervisor follow the bundle
+    /// Ends the members of a bundle that has ended. Members that have a supervisor follow the bundle
     /// to its next node, or find that their reservation is gone.
     pub(super) fn end_members(&self, members: Vec<(ActorId, Epoch)>) {
         for (actor, epoch) in members {

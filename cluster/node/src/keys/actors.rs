@@ -24,8 +24,8 @@ pub trait KeyedActors: Send + Sync + 'static {
     /// Kills the actor of a key, if it runs here.
     fn kill(&self, key: &str);
 
-    /// Returns the keys of a shard from one on; `None` if the shard is not served here. The keys in a journal all count
-    /// as those of shard 0.
+    /// Returns the keys of a shard from the key `from` on; `None` if the shard is not served here. The keys in a
+    /// journal all count as keys of shard 0.
     fn keys<'a>(&'a self, shard: Shard, from: &'a str) -> BoxFuture<'a, Option<KeyPage>>;
 
     /// Returns what there is of a key; `None` if its shard is not served here.
@@ -115,7 +115,7 @@ impl Directory {
         Ok(reminders)
     }
 
-    /// Kills the actor of a key. All hosts are told, since one that is stuck cannot follow its shard.
+    /// Kills the actor of a key. All hosts are told, since an actor that is stuck cannot follow its shard.
     pub(super) fn kill(&self, key: &str) {
         let Some(peers) = self.peers() else { return };
         for host in &self.view().hosts {

@@ -100,7 +100,7 @@ impl KeyCarrier {
         ));
     }
 
-    /// Offers a message to the owner of the key, behind the earlier ones of this node (KR-1).
+    /// Offers a message to the owner of the key, behind the earlier messages of this node (KR-1).
     fn offer(&self, message: &mut Outgoing, deadline: Option<Instant>) -> Result<(), Why> {
         check_key(&self.key).map_err(Why::Incompatible)?;
         if self.directory.is_full(self.hash) {
@@ -143,7 +143,7 @@ impl KeyCarrier {
             .map_err(Why::Incompatible)?;
         let bare = std::mem::replace(&mut message.head, addressed);
         message.schema = self.schema;
-        // A gateway never moves, so there is no route to look up for the one on this node.
+        // A gateway never moves, so there is no route to look up for the gateway on this node.
         let pushed = match host == self.node() {
             true => self.node.push_here(gateway.actor, message, deadline),
             false => self.node.push(&gateway, message, deadline),

@@ -31,8 +31,8 @@ impl Mail {
         routing.send_mail(to, schema, batch, hand_over).await
     }
 
-    /// Decodes the messages that `from` has sent, and returns each with its position and its deadline. Those
-    /// that cannot be read are refused.
+    /// Decodes the messages that `from` has sent, and returns each with its position and its deadline.
+    /// Messages that cannot be read are refused.
     #[must_use]
     pub fn open<M: Protocol>(
         self,

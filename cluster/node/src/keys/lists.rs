@@ -1,4 +1,4 @@
-//! Tells other nodes about the kinds that do not fit into the labels of this one.
+//! Tells other nodes about the kinds that do not fit into the labels of this node.
 //!
 //! A node publishes a label for each kind that it hosts, as far as its record has room. The other kinds
 //! form its *list*, of which gossip carries only a hash. A node asks one member for each different list.
@@ -25,7 +25,7 @@ use crate::{Member, Node, NodeBuilder, NodeError, Standing};
 
 /// The start of the label with the hash of a list.
 const LIST_LABEL: &str = "mobula.kinds=";
-/// How long a member may take to answer, before another one with the same list is asked.
+/// How long a member may take to answer, before another member with the same list is asked.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 

@@ -32,7 +32,8 @@ pub use crate::routing::mail::Mail;
 
 /// The maximum length of a key.
 pub const KEY_BYTES_MAX: usize = 255;
-/// The number of kinds that a node can host, counting those of keyed actors, entities and workflows.
+/// The number of kinds that a node can host, counting the kinds of keyed actors, entities and
+/// workflows.
 pub const KINDS_MAX: usize = 4_096;
 /// The number of messages that may wait for one key.
 pub const WAITING_MAX: usize = 1_024;

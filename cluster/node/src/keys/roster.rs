@@ -45,7 +45,7 @@ struct Host {
 }
 
 impl Rosters {
-    /// Returns those of a node. The next roster is read afresh.
+    /// Returns the rosters of a node. The next roster is read afresh.
     pub(super) fn of(node: &Node) -> Arc<Self> {
         let slot = extension::engine(node).attached::<OnceLock<Arc<Self>>>();
         let rosters = slot.get_or_init(|| {

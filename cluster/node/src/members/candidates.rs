@@ -92,7 +92,7 @@ impl Peers {
 }
 
 impl Driven {
-    /// The members of this section and those that were sampled.
+    /// The members of this section and the members that were sampled.
     fn recorded(&self, now: Time) -> Vec<Candidate<'_, NodeId>> {
         let mut view: Vec<_> = self.gossip.rows(now).map(|row| self.candidate(now, row)).collect();
         let section = view.len();
@@ -137,7 +137,7 @@ impl Driven {
             labels: &row.record.labels,
             tags: tags(row.record),
             closed: row.record.draining || row.record.no_new || trust == Trust::None,
-            // A node that may fail again is ranked as nearly full, like one with an old record.
+            // A node that may fail again is ranked as nearly full, like a node with an old record.
             age: if trust == Trust::Half { row.age.max(DOUBTFUL) } else { row.age },
         }
     }

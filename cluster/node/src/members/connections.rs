@@ -145,8 +145,8 @@ impl Peers {
         gossip.members().filter(|member| !member.connected).filter_map(address_of).collect()
     }
 
-    /// The seeds that are no living members. One that is gone may be started again without knowing any other node, so
-    /// it is not forgotten. But if it has left, it is dialled only in a search.
+    /// The seeds that are no living members. A seed that is gone may be started again without knowing any other node,
+    /// so it is not forgotten. But if it has left, it is dialled only in a search.
     fn missing_seeds(&self, is_search: bool) -> Vec<(PeerKey, String)> {
         let driven = self.membership.driven();
         let is_missing = |key| match driven.gossip.member(key) {

@@ -68,7 +68,7 @@ impl Dials {
         self.requests.lock().is_empty()
     }
 
-    /// Drops the requests that are no longer `wanted`, and returns those to dial now.
+    /// Drops the requests that are no longer `wanted`, and returns the peers to dial now.
     pub(super) fn take_due(&self, now: Instant, wanted: impl Fn(PeerKey) -> bool) -> Vec<PeerKey> {
         let mut requests = self.requests.lock();
         requests.retain(|key, _| wanted(*key));

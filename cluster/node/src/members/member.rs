@@ -27,7 +27,7 @@ pub struct Member {
     pub memory_bytes: (u64, u64),
     /// The address at which it can be dialled.
     pub address: String,
-    /// Whether the node is draining: it accepts no more actors, and moves those that it hosts to other
+    /// Whether the node is draining: it accepts no more actors, and moves the actors that it hosts to other
     /// nodes.
     pub draining: bool,
 }

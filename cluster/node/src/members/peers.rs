@@ -37,7 +37,7 @@ const RIGHTS_KEPT: Duration = Duration::from_secs(5);
 pub(crate) type Table<K, V> = HashMap<K, V, FastHash>;
 
 /// A fast hash function with secret seeds. They are random numbers of the system, which a simulation can repeat.
-/// Those of `foldhash` itself come from addresses.
+/// The seeds of `foldhash` itself come from addresses.
 #[derive(Clone)]
 pub(crate) struct FastHash(SeedableRandomState);
 
@@ -202,7 +202,7 @@ impl Peers {
         self.retired.lock().retain(|_, (_, since)| since.elapsed() < RIGHTS_KEPT);
     }
 
-    /// Returns the link that has the rights of a member: an open one, or one that has just been retired.
+    /// Returns the link that has the rights of a member: an open link, or a link that has just been retired.
     pub(crate) fn link_with_rights(&self, node: NodeId) -> Option<Link> {
         match self.links.read().get(&node) {
             Some(link) => (link.is_open() || link.is_retired()).then(|| link.clone()),

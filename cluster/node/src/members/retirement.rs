@@ -203,7 +203,7 @@ impl Peers {
         self.exchange_fates(&informants, &dead).await;
     }
 
-    /// Takes note of what another node knows of a member, and returns what this one knows then.
+    /// Takes note of what another node knows of a member, and returns what this node knows then.
     pub(super) fn learn_fate(&self, node: NodeId, theirs: Fate) -> Fate {
         if let Fate::Retired(delay) = theirs {
             self.note_retired(node, delay);
@@ -278,7 +278,7 @@ impl Peers {
         2 * (1 + votes) > 1 + electorate.len()
     }
 
-    /// Tells other nodes what this one knows of the `dead`, and returns what each of them knows. That is nothing
+    /// Tells other nodes what this node knows of the `dead`, and returns what each of them knows. That is nothing
     /// for a node that does not answer.
     async fn exchange_fates(&self, nodes: &[NodeId], dead: &[NodeId]) -> Vec<Vec<Fate>> {
         let own = Vec::from_iter(dead.iter().map(|node| (*node, self.fate_of(*node))));

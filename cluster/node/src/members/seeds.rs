@@ -1,7 +1,7 @@
 //! Addresses as people write them: `shop-1:7000`, `10.0.0.7:7000`, or `/ip4/10.0.0.7/tcp/7000`.
 //!
 //! A node to join can be given without its key. Such an address is dialled often while this node knows
-//! no other one, and later now and then if it belongs to no living member, so that groups of nodes that
+//! no other node, and later now and then if it belongs to no living member, so that groups of nodes that
 //! have started apart still meet. Whether the node that answers is a member is checked as always.
 
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use crate::members::joining::FIRST_SEED_DELAY;
 use crate::members::peers::Peers;
 
-/// How often a node that knows no other one dials the addresses that it was told to join.
+/// How often a node that knows no other node dials the addresses that it was told to join.
 const DIAL_AGAIN: Duration = Duration::from_millis(250);
 /// How often it looks for addresses of unknown nodes among them afterwards.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ pub(crate) struct Seeds {
     pub(crate) keyed: Vec<(PeerKey, String)>,
     /// Without keys.
     pub(crate) unnamed: Vec<Endpoint>,
-    /// The addresses that each of those had when it was last looked up.
+    /// The addresses that each of the seeds without keys had when it was last looked up.
     resolved: Vec<Vec<String>>,
     /// The key of the first seed, if it was given with one.
     first_key: Option<PeerKey>,

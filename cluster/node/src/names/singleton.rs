@@ -11,7 +11,7 @@ use crate::{Member, Node, Registration, Standing};
 /// The pause between two attempts of [`Singleton::claim`].
 pub const SINGLETON_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A role that one node has at a time: the one whose actor holds a name of the cluster.
+/// A role that one node has at a time: the node whose actor holds a name of the cluster.
 ///
 /// Each node claims the role for an actor of its own. The holder keeps it until its [`Registration`]
 /// ends, and others find the actor with [`Node::lookup`]. This is not a lock: a holder that is paused
@@ -77,7 +77,7 @@ impl Singleton {
         Self { on_partition, ..self }
     }
 
-    /// Lets only the oldest node with this label claim the role, not counting those that are draining
+    /// Lets only the oldest node with this label claim the role, not counting nodes that are draining
     /// or unreachable. A holder that is no longer the [`candidate`](Self::candidate) should give it up.
     pub fn on_oldest(self, label: impl Into<String>) -> Self {
         Self { oldest_with: Some(label.into()), ..self }

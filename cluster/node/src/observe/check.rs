@@ -15,7 +15,7 @@ pub(super) async fn outline(cluster: Arc<Cluster>) -> Option<Outline> {
 }
 
 /// Returns what this node makes of the types of a new program, and the names of the trees whose roots are
-/// here. Those are the program's, and others with the same kinds as one of them.
+/// here. These trees are the program's, and others with the same kinds as one of them.
 pub(super) async fn judge(
     cluster: Arc<Cluster>,
     new: Rehearsal,

@@ -14,7 +14,7 @@ impl Node {
     /// Returns the state of each child with this id in a tree of this name, with the node on which it runs.
     ///
     /// # Errors
-    /// Fails if a node does not answer, or if this one lacks the right `members` or `checkpoint`.
+    /// Fails if a node does not answer, or if this node lacks the right `members` or `checkpoint`.
     #[doc(hidden)]
     pub async fn child_states(
         &self,

@@ -21,7 +21,7 @@ impl Observer {
         Ok(versions)
     }
 
-    /// Adds the findings of the running nodes to those of a new program.
+    /// Adds the findings of the running nodes to the findings of a new program.
     #[doc(hidden)]
     pub async fn judge(
         &self,

@@ -125,7 +125,7 @@ impl NodeBuilder {
     /// Panics outside of a tokio runtime, like `tokio::spawn`.
     pub async fn observe(mut self, timeout: Duration) -> Result<Observer, ObserverError> {
         let seeds = self.take_seeds()?;
-        // Smaller than the boot number of every node, and increasing like those (OV-3).
+        // Smaller than the boot number of every node, and increasing like boot numbers (OV-3).
         let boot = unix_ms() / 2;
         let mut config = self.take_config(boot)?;
         config.observer = true;

@@ -19,7 +19,7 @@ use super::tenure::{Candidates, Tenure, Version};
 const REFUSAL_PAUSE: Duration = RETRY_PAUSE.saturating_mul(20);
 
 impl<D: Duty> Role<D> {
-    /// RL-4. A holder that is about to pass the role on leaves the work to the next one.
+    /// RL-4. A holder that is about to pass the role on leaves the work to the next holder.
     pub(super) async fn serve_while_unlocked(&self) {
         let mut state = self.0.state.subscribe();
         let may_serve = || {
@@ -61,9 +61,9 @@ impl<D: Duty> Role<D> {
         }
     }
 
-    /// Tells the next holder about its term. If that node is gone first, this one takes over again as its standby.
+    /// Tells the next holder about its term. If that node is gone first, this node takes over again as its standby.
     pub(super) async fn pass_on(&self, tenure: &Tenure) {
-        // This needs no right beyond those with which the heir has accepted the record.
+        // This needs no right beyond the rights with which the heir has accepted the record.
         let _ =
             self.ask(tenure.version.holder, |reply| RoleRequest::Pass(tenure.clone(), reply)).await;
     }
@@ -196,7 +196,7 @@ impl<R> RoleState<R> {
         candidates.available.iter().copied().find(is_current).filter(|_| is_leaving)
     }
 
-    /// Returns the standbys that lack the record, and the retired ones once all standbys have answered (RL-3).
+    /// Returns the standbys that lack the record, and the retired standbys once all standbys have answered (RL-3).
     fn outdated_nodes(&self, me: NodeId) -> Vec<NodeId> {
         let copy = self.copy.as_ref().filter(|copy| copy.tenure.version.holder == me);
         let Some(tenure) = copy.map(|copy| &copy.tenure) else { return Vec::new() };

@@ -93,7 +93,7 @@ pub enum RoleError {
 }
 
 impl<D: Duty> Roles<D> {
-    /// Makes this node the holder of a new role, which is locked at first. If two roles of one name meet, the one
+    /// Makes this node the holder of a new role, which is locked at first. If two roles of one name meet, the role
     /// with the later term remains, or else that of the holder with the greater id.
     ///
     /// # Errors

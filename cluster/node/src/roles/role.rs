@@ -47,7 +47,7 @@ pub(super) struct RoleCopy<R> {
 
 pub(super) struct RoleState<R> {
     pub(super) copy: Option<RoleCopy<R>>,
-    /// The newest copy that is being received. No other one is stored.
+    /// The newest copy that is being received. No other copy is stored.
     pub(super) arriving: Option<Version>,
     /// The locks on this node, also those that are still being awaited.
     pub(super) locks: usize,
@@ -97,7 +97,8 @@ impl<D: Duty> Role<D> {
         })
     }
 
-    /// Waits until the standbys have the record as it is now, or a later one. One that refuses it is replaced.
+    /// Waits until the standbys have the record as it is now, or a later version. A standby that refuses it is
+    /// replaced.
     ///
     /// # Errors
     /// Fails if all other nodes refuse it, or this node is no longer the holder.
@@ -152,7 +153,7 @@ impl<D: Duty> Role<D> {
         self.0.state.borrow().version()
     }
 
-    /// Waits for the turn of this caller among those on this node.
+    /// Waits for the turn of this caller among the callers on this node.
     pub(super) async fn lock_here(self) -> RoleLock<D> {
         self.update(|state| (state.locks, state.holding.is_ending) = (state.locks + 1, false));
         let mut lock = RoleLock { role: self, turn: None };
@@ -275,7 +276,7 @@ impl<R> RoleState<R> {
     }
 
     /// Returns `None` until the standbys have answered for a version of this holder, and fails if all of them have
-    /// refused it. A standby that has refused before is awaited only if no other one has the version.
+    /// refused it. A standby that has refused before is awaited only if no other standby has the version.
     pub(super) fn outcome_of(&self, version: Version) -> Option<Result<(), RoleError>> {
         let copy = self.copy.as_ref().filter(|copy| copy.tenure.version.is_same_term(version));
         let Some(copy) = copy else { return Some(Err(RoleError::NotHeld)) };

@@ -29,9 +29,9 @@ pub(super) struct Version {
 
 /// The living members as one role sees them.
 pub(super) struct Candidates<'a> {
-    /// Those that can be given the role now, in its order of preference.
+    /// The members that can be given the role now, in its order of preference.
     pub(super) available: Vec<NodeId>,
-    /// Those that may have a copy. A member whose kinds and labels are not known is one of them.
+    /// The members that may have a copy. A member whose kinds and labels are not known is one of them.
     pub(super) possible: Vec<&'a Member>,
     living: Vec<&'a Member>,
 }
@@ -114,8 +114,8 @@ impl<'a> Candidates<'a> {
             .any(|member| member.node == node && member.standing != Standing::Unreachable)
     }
 
-    /// Returns up to `count` standbys. Those that stay are kept, so that a join moves no record. A node that has refused
-    /// the record is chosen only for want of others.
+    /// Returns up to `count` standbys. Standbys that stay are kept, so that a join moves no record. A node that has
+    /// refused the record is chosen only for want of others.
     pub(super) fn choose_standbys(
         &self,
         tenure: &Tenure,

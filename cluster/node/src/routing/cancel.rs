@@ -28,7 +28,7 @@ struct State {
     recent: HashSet<(NodeId, u64)>,
     older: HashSet<(NodeId, u64)>,
     watchers: HashMap<(NodeId, u64), Weak<dyn CancelWatcher>>,
-    /// The number of watchers at which those of finished calls are removed.
+    /// The number of watchers at which the watchers of finished calls are removed.
     prune_at: usize,
 }
 
@@ -66,7 +66,7 @@ impl Cancellations {
 }
 
 impl Routing {
-    /// Records that `node` is to answer the calls of this node among `calls`, and cancels those
+    /// Records that `node` is to answer the calls of this node among `calls`, and cancels the calls
     /// whose callers have already given up.
     pub(crate) fn record_sent(&self, calls: &[CallId], node: NodeId) {
         for call in calls.iter().filter(|call| call.origin == self.peers.id) {

@@ -28,7 +28,7 @@ impl Routing {
         }
     }
 
-    /// Reports a cast that this node cannot deliver. Returns `false` for those between parts of Mobula,
+    /// Reports a cast that this node cannot deliver. Returns `false` for casts between parts of Mobula,
     /// which expect such losses.
     pub(crate) fn cast_lost(&self, actor: ActorId, protocol: Option<&str>, why: &Why) -> bool {
         let is_reported =

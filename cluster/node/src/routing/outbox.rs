@@ -27,7 +27,7 @@ const CAST_BYTES_MAX: usize = 1 << 20;
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// How long a stopping node waits for the connections that held frames need.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long it waits for a node to confirm that it has read them. One that hangs never does.
+/// How long it waits for a node to confirm that it has read them. A node that hangs never does.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 /// Answers are held for this many nodes that gossip has not announced yet, and for this long.
 const UNKNOWN_MAX: usize = 64;
@@ -82,7 +82,7 @@ impl Routing {
     }
 
     /// Holds a frame about a call. In a small cluster, that is a call which has followed its actor to a node
-    /// that has just joined, or one that both sides have ended, since their connection has broken.
+    /// that has just joined, or a call that both sides have ended, since their connection has broken.
     pub(super) fn hold_answer(&self, node: NodeId, message: Message) {
         let (is_known, connects_on_demand) =
             (self.peers.membership.is_living(node), self.peers.membership.connects_on_demand());
@@ -132,7 +132,7 @@ impl Routing {
         }
     }
 
-    /// Waits a short time until the other nodes have read what this one has sent. The news that it has left
+    /// Waits a short time until the other nodes have read what this node has sent. The news that it has left
     /// would otherwise overtake its last answers.
     pub(crate) async fn flush_outbox(&self) {
         let nodes: Vec<NodeId> = self.outbox.0.lock().keys().copied().collect();

@@ -35,7 +35,7 @@ const TOLD_WITHIN: Duration = Duration::from_secs(4);
 #[derive(Default)]
 pub(crate) struct Successors {
     successions: Mutex<BTreeMap<u64, Succession>>,
-    /// When a successor has recently died, by the same keys. The next one may be about to announce itself.
+    /// When a successor has recently died, by the same keys. The next successor may be about to announce itself.
     vacancies: Mutex<HashMap<u64, Instant>>,
 }
 

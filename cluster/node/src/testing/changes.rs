@@ -90,8 +90,8 @@ impl Program {
 }
 
 impl Cluster {
-    /// Starts a node that joins those that were added before, and returns when its program has run. Its
-    /// actors share one thread.
+    /// Starts a node that joins the nodes that were added before, and returns when its program has run.
+    /// Its actors share one thread.
     ///
     /// # Panics
     /// Panics if the node does not start or join, or if its program fails.
@@ -151,7 +151,7 @@ impl Cluster {
     }
 
     /// Separates `side` from all other nodes until [`heal`](Self::heal). The connections between them are
-    /// closed, and new ones are refused.
+    /// closed, and new connections are refused.
     pub fn partition(&self, side: &[Node]) {
         for node in side {
             self.with(node, |_| cut_off(node, Some(side)));

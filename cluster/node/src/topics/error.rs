@@ -20,7 +20,7 @@ pub enum TopicError {
          its name behind `topic:` or `presence:`"
     )]
     Name(String),
-    /// The time is up, and subscribers are still too far behind. They are on that node, or on this one.
+    /// The time is up, and subscribers are still too far behind. They are on that node, or on this node.
     #[error(
         "subscribers on {} are too slow: wait longer, or let them skip messages",
         .0.map_or_else(|| "this node".into(), |node| format!("node {node}"))
@@ -29,7 +29,7 @@ pub enum TopicError {
     /// The time is up, and that node has not confirmed earlier messages. They are still being sent.
     #[error("node {0} has subscribers and does not answer: try again, or check the network to it")]
     Unconfirmed(NodeId),
-    /// That node has refused a subscription or messages, for example because this one lacks a right.
+    /// That node has refused a subscription or messages, for example because this node lacks a right.
     #[error("node {0} has refused the topic: {1}")]
     Refused(NodeId, Why),
     /// The message, or an entry of the presence, is too large.

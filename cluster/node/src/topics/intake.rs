@@ -19,7 +19,7 @@ pub(super) struct Intake {
     /// Whether this node has subscribers, or is about to have one.
     pub(super) is_wanted: bool,
     pub(super) messages: Vec<Arc<Message>>,
-    /// These messages and those in the log.
+    /// These messages and the messages in the log.
     pub(super) load: Load,
     pub(super) positions: Positions,
 }

@@ -10,8 +10,8 @@
 //! its cursor (`moves`). Presence is a second topic, on which each node publishes its own entries.
 //!
 //! Invariants:
-//! - **TP-1** A subscriber gets each message that is published after it has subscribed once, and those of
-//!   one node in their order, or it is told what it has missed.
+//! - **TP-1** A subscriber gets each message that is published after it has subscribed once, and the
+//!   messages of one node in their order, or it is told what it has missed.
 //! - **TP-2** A message is sent once to each other node that has subscribers.
 //! - **TP-3** Publishers wait while the log of a node is full. Only subscribers with [`Slow::Wait`] keep it so.
 //! - **TP-4** The runtime of the node's network never runs the code of a user, nor waits for a lock under

@@ -1,7 +1,7 @@
 //! How a subscription follows its actor to another node.
 //!
 //! The mailbox of the actor follows it as usual, and its cursor stays behind and holds the log there. When
-//! the next run subscribes, its node notes where its own log ends, and asks the other members. The one with
+//! the next run subscribes, its node notes where its own log ends, and asks the other members. The member with
 //! the cursor waits until it has received as much, and answers with all that lies behind the cursor. The new
 //! node in turn waits until it has received those messages too, and leaves them out of its own log. The
 //! subscriber thus gets the mailbox, the answer and the rest of the log, without a gap or a repetition (TP-1).
@@ -75,7 +75,7 @@ impl Relay {
         let _ = done.await;
     }
 
-    /// Gives up those of the subscriptions whose actors are no longer here.
+    /// Gives up the subscriptions of the `actors` that are no longer here.
     pub(super) async fn give_up_subscriptions(
         self: Arc<Self>,
         mut actors: Vec<ActorId>,
@@ -150,7 +150,7 @@ impl Relay {
         let Handover { positions, messages, subscribers } = postcard::from_bytes(&bytes).ok()?;
         let is_seamless = self.catch_up(&positions).await
             && self.covers(&positions, ours)
-            // The other node has yet to tell its subscribers of such a death, and this one may have done so.
+            // The other node has yet to tell its subscribers of such a death, and this node may have done so.
             && !positions.iter().any(|(origin, it)| it.last > 0 && self.topics.has_died(*origin));
         let message = |(origin, number, bytes): (_, _, Vec<u8>)| {
             Arc::new(Message { origin, number, body: Encoded::new(bytes.into()) })
@@ -219,8 +219,8 @@ impl Relay {
         timeout(CATCH_UP_TIMEOUT, self.until(has_all)).await.is_ok() || has_all()
     }
 
-    /// Whether a node at `positions` expects none of the messages that one at `others` has. Those of a dead
-    /// node may never reach all.
+    /// Whether a node at `positions` expects none of the messages that a node at `others` has. The messages of
+    /// a dead node may never reach all.
     fn covers(&self, positions: &Positions, others: &Positions) -> bool {
         others.iter().all(|(origin, other)| {
             positions.get(origin).map_or(0, |it| it.through) >= other.last

@@ -38,7 +38,7 @@ pub struct Relay {
     pub(super) group_name: String,
     /// `None` without a cluster.
     pub(super) group: Option<Group<TopicMsg>>,
-    /// Whether all nodes know that this one is a member. It is locked while that changes.
+    /// Whether all nodes know that this node is a member. It is locked while that changes.
     pub(super) is_member: tokio::sync::Mutex<bool>,
     /// Set once this node has heard which nodes are members.
     pub(super) has_heard: OnceCell<()>,

@@ -5,7 +5,7 @@
 //! there is nothing to merge.
 //!
 //! Invariant **PS-1**: once the nodes can reach each other and nothing changes, each has exactly the entries of
-//! those that are members of the group, and so none of a dead node.
+//! the nodes that are members of the group, and so none of a dead node.
 
 mod entries;
 
@@ -169,8 +169,8 @@ impl Roster {
         Ok(())
     }
 
-    /// Follows the members of the group. Returns those whose entries are not known, and asks them unless they
-    /// have just been `asked`.
+    /// Follows the members of the group. Returns the members whose entries are not known, and asks them unless
+    /// they have just been `asked`.
     fn ask_members(&self, asked: &[NodeId]) -> Vec<NodeId> {
         let members = BTreeSet::from_iter(self.relay.members());
         let mut entries = self.entries.lock();

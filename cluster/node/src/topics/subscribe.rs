@@ -119,7 +119,7 @@ impl Past {
 }
 
 impl Relay {
-    /// Adds a subscription, or continues the one that this subscriber has here or on another node.
+    /// Adds a subscription, or continues the subscription that this subscriber has here or on another node.
     pub(super) fn subscribe(
         self: Arc<Self>,
         id: ActorId,

@@ -28,7 +28,7 @@ pub(super) struct Table {
     log: Log,
     /// The end of the log when the last pass over all subscribers began.
     offered: u32,
-    /// Those that had something left after the last pass, or have been given something since.
+    /// The subscribers that had something left after the last pass, or have been given something since.
     pub(super) behind: Vec<ActorId>,
     /// Since when subscribers are known to be on their way to another node.
     moving: HashMap<ActorId, Instant>,
@@ -111,7 +111,7 @@ impl Table {
     pub(super) fn interrupt(&mut self, relay: &Relay) {
         for (id, subscription) in &mut self.subscriptions {
             let first = subscription.first.get_or_insert_default();
-            // One that is held gets the log in front of this when it resumes.
+            // A subscription that is held gets the log in front of this when it resumes.
             if !subscription.is_held {
                 first.extend(self.log.since(subscription.cursor).cloned().map(Ok));
                 subscription.cursor = self.log.end;

@@ -21,9 +21,9 @@ use crate::Node;
 
 /// A name under which messages of type `T` reach all subscribers in the cluster. Cheap to clone.
 ///
-/// Each subscriber gets each message once, and those of one publisher in their order. Messages are not
-/// stored: a subscriber gets those that are published after it has subscribed. They are sent with the names
-/// of their fields, so nodes may have different versions of `T`.
+/// Each subscriber gets each message once, and the messages of one publisher in their order. Messages are not
+/// stored: a subscriber gets the messages that are published after it has subscribed. They are sent with the
+/// names of their fields, so nodes may have different versions of `T`.
 ///
 /// # Examples
 /// ```
@@ -103,8 +103,8 @@ impl<T: Wire + Clone + Sync> Topic<T> {
         self.relay.flush(DEADLINE_DEFAULT).await
     }
 
-    /// Subscribes an actor whose messages can be made from those of the topic. When this returns, the actor
-    /// gets whatever any node publishes.
+    /// Subscribes an actor whose messages can be made from the messages of the topic. When this returns, the
+    /// actor gets whatever any node publishes.
     ///
     /// The subscription lasts until the actor unsubscribes or ends for good, and it wakes a keyed actor that
     /// sleeps. Call this in `start`: a later run then continues where the previous one stopped, also on

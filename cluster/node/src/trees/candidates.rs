@@ -1,5 +1,5 @@
-//! Selects the nodes that store a tree: those that may start the kinds of all its children, and host them, except for kinds
-//! that their own declaration of the tree no longer has.
+//! Selects the nodes that store a tree: the nodes that may start the kinds of all its children, and host them, except
+//! for kinds that their own declaration of the tree no longer has.
 
 use std::collections::BTreeSet;
 
@@ -76,7 +76,7 @@ impl Trees {
         staying.min_by_key(|member| !member.is_available()).map(|member| member.node)
     }
 
-    /// Enters this node into the table of roots. `origins` are those of the children that it continues.
+    /// Enters this node into the table of roots. `origins` are the origins of the children that it continues.
     pub(super) fn publish_root(&self, id: &CouncilId, origins: BTreeSet<u64>, members: &[Member]) {
         let Some((term, _)) = self.councils.read(id, Council::root) else { return };
         let has_successors = self.successor(id, members).is_some();

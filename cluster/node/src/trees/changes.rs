@@ -51,7 +51,7 @@ impl StoredSpec {
             };
             changes.push(change(child.id.clone()));
         }
-        // Children stop in reverse order, and after those that may take their place have started.
+        // Children stop in reverse order, and after the children that may take their place have started.
         let removed =
             self.parts.children.iter().rev().filter(|child| !new.contains_key(&*child.id));
         changes.extend(removed.map(|child| Change::Remove(child.id.clone())));

@@ -1,8 +1,8 @@
 //! Ensures that one node starts a tree on the cluster if several try to at the same time.
 //!
 //! A node claims the name of the tree at all other nodes before it founds the council. A node that has
-//! the tree refuses. Of two nodes with a claim, the one whose claim has the smaller id refuses, and the
-//! other one gives up.
+//! the tree refuses. Of two nodes with a claim, the node whose claim has the smaller id refuses, and the
+//! other node gives up.
 //!
 //! Invariant **CL-1**: of the nodes that reach each other, at most one founds a tree of a given name.
 

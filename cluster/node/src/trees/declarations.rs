@@ -85,7 +85,7 @@ impl Trees {
         true
     }
 
-    /// Returns the spec that this node declares. The root of a Python actor otherwise answers with the one that
+    /// Returns the spec that this node declares. The root of a Python actor otherwise answers with the spec that
     /// it runs, since a node outside of the council has no other way to its arguments.
     pub(super) fn own_declaration(&self, id: &CouncilId) -> Option<Arc<StoredSpec>> {
         self.declarations.of(id).or_else(|| {
@@ -126,7 +126,7 @@ impl Trees {
         }
     }
 
-    /// Returns the spec that this node stores for a tree, or else the one that the node of its root declares.
+    /// Returns the spec that this node stores for a tree, or else the spec that the node of its root declares.
     async fn known_spec(&self, root: NodeId, name: &str) -> Option<(CouncilId, StoredSpec)> {
         let started = self.routing.roots.entry(TreeKey::of(name), root)?.founded.id;
         let id = CouncilId { name: name.to_owned(), started };

@@ -2,7 +2,7 @@
 //! of a partition have each had a majority.
 //!
 //! Invariant **DU-1**: of two trees of one name whose roots reach each other, the one that was founded first remains.
-//! The other one logs an error and stops, and the remaining tree retains its checkpoints.
+//! The other tree logs an error and stops, and the remaining tree retains its checkpoints.
 
 use std::sync::Arc;
 
@@ -122,7 +122,7 @@ impl Trees {
         }
     }
 
-    /// Returns the checkpoints of the children and the retained ones, under ids that no other duplicate has.
+    /// Returns the checkpoints of the children and the retained checkpoints, under ids that no other duplicate has.
     fn states_of_duplicate(&self, id: &CouncilId) -> Vec<DuplicateState> {
         let renamed = |child: String, kind, state: Bytes| DuplicateState {
             child: format!("{child}.duplicate-{}", id.started),

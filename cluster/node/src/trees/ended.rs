@@ -1,7 +1,7 @@
 //! The checkpoints of actors that have ended at a limit of restarts that their program has stated.
 //!
 //! Invariant **ET-1**: the node of such a supervisor keeps them for [`RETENTION`], and lists them as retained. They are
-//! used only on request, since a program that starts the actor again expects a new one.
+//! used only on request, since a program that starts the actor again expects a new actor.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

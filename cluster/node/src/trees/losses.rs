@@ -101,7 +101,7 @@ impl Trees {
     /// council is enough for that, while the other half may have continued the tree.
     pub(super) fn report_roots_of_minority(&self) {
         let majority = self.peers.membership.majority();
-        // A newcomer of the other side may have connected just now, and have made this one seem a majority.
+        // A newcomer of the other side may have connected just now, and have made this side seem a majority.
         if majority.spare().is_some_and(|spare| spare > 0 || majority.dead.is_empty()) {
             return;
         }

@@ -1,7 +1,8 @@
 //! Serves programs that wait for the end of their tree, and then start it again.
 //!
-//! A tree that gives up only pauses, so such a program gets the same tree back. It finds what a new one would
-//! have: all children of the spec, and no others. A child that it adds again gets its retained checkpoint.
+//! A tree that gives up only pauses, so such a program gets the same tree back. It finds what a new tree
+//! would have: all children of the spec, and no others. A child that it adds again gets its retained
+//! checkpoint.
 
 use std::sync::Arc;
 
@@ -50,7 +51,8 @@ impl Trees {
     ) {
         self.restore_added(id, &mut all);
         for added in tree.children().await.iter().filter(|child| !root.declares(&child.id)) {
-            // The records of an added child end with it, whereas those of a declared one are retained.
+            // The records of an added child end with it, whereas the records of a declared child are
+            // retained.
             if let Some(stored) = all.take(&added.id) {
                 Arc::make_mut(&mut root.spec.lock()).put(stored, None);
             }

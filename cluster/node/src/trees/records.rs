@@ -74,7 +74,7 @@ pub(super) fn has_checkpoints(council: &Council<NodeId>) -> bool {
     council.facts(STATE).chain(council.facts(RETAINED)).next().is_some()
 }
 
-/// Whether one of those checkpoints has anything that could be lost.
+/// Whether a stored or retained checkpoint has anything that could be lost.
 pub(super) fn has_state(council: &Council<NodeId>) -> bool {
     let is_python = has_code(council.charter());
     council.facts(STATE).chain(council.facts(RETAINED)).any(|it| !is_python || it != NO_STATE)
@@ -104,7 +104,7 @@ impl Trees {
         self.step_council(id, Input::Write(FOUNDED.into(), encoded(&unix_ms())));
     }
 
-    /// Returns when a tree was founded. One without that record counts as older than all others.
+    /// Returns when a tree was founded. A tree without that record counts as older than all others.
     pub(super) fn founded(&self, id: &CouncilId) -> Founded {
         let unix_ms = self.councils.fact(id, FOUNDED).and_then(|it| postcard::from_bytes(&it).ok());
         Founded { unix_ms: unix_ms.unwrap_or(0), id: id.started }

@@ -56,8 +56,8 @@ pub(super) struct Header {
 }
 
 impl Node {
-    /// Lists the checkpoints that the trees on the cluster keep for a rollback, and those of actors that have
-    /// used up their restarts, by tree and child.
+    /// Lists the checkpoints that the trees on the cluster keep for a rollback, and the checkpoints of actors that
+    /// have used up their restarts, by tree and child.
     /// [`ClusterTree::delete_retained`](crate::ClusterTree::delete_retained) deletes one before its time.
     ///
     /// # Errors

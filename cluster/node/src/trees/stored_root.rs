@@ -37,7 +37,8 @@ impl StoredRoot {
         self.placer.trees.stored.lock().remove(&self.name);
     }
 
-    /// Sets whether another node would continue the tree, so that an autoscaler may remove this one.
+    /// Sets whether another node would continue the tree, so that an autoscaler may remove this
+    /// node.
     pub fn set_has_successor(&self, has_successor: bool) {
         if let Some(known) = self.placer.trees.stored.lock().get_mut(&self.name) {
             *known = has_successor;

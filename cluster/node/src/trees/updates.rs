@@ -16,7 +16,7 @@ use crate::trees::records::state_of;
 use crate::trees::root::TreeRoot;
 use crate::trees::stored_spec::{StoredChild, StoredSpec};
 
-/// How long a child may take to restart with its new spec, before the root goes on with the next one.
+/// How long a child may take to restart with its new spec, before the root goes on with the next child.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a child that is removed may take for its waiting messages.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -167,7 +167,8 @@ impl Trees {
         is_settled
     }
 
-    /// Makes the changes in their order, up to one that fails. The council stores those that were made.
+    /// Makes the changes in their order, up to one that fails. The council stores the changes that were
+    /// made.
     async fn apply(
         self: &Arc<Self>,
         id: &CouncilId,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::archive::Archive;
 use super::error::{At, Result};
 
-/// The options that include a file, each before those that it begins with.
+/// The options that include a file, each before the options that it begins with.
 const OPTIONS: [&str; 6] =
     ["--requirements", "--requirement", "--constraints", "--constraint", "-r", "-c"];
 

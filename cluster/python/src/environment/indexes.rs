@@ -2,7 +2,7 @@
 //!
 //! - **EI-1**: A setting that `uv` has from its own variables or files wins over pip's.
 //! - **EI-2**: A password in a URL is on no command line, and in no error.
-//! - **EI-3**: The authorities that pip trusts add to those that the host has for `uv`.
+//! - **EI-3**: The authorities that pip trusts add to the authorities that the host has for `uv`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -118,8 +118,8 @@ impl Host {
 
     /// Returns the authorities for `uv`, or nothing if pip has no index or authority of its own.
     ///
-    /// A bundle replaces the public authorities that `uv` has built in. Those of the system, which
-    /// pip trusts too, take their place unless the host has chosen others.
+    /// A bundle replaces the public authorities that `uv` has built in. The authorities of the
+    /// system, which pip trusts too, take their place unless the host has chosen others.
     fn authorities(&self, pip: &Settings) -> Vec<u8> {
         let of_requests = ["REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"].map(|name| self.get(name));
         let of_pip = pip

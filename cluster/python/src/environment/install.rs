@@ -18,7 +18,7 @@ use crate::extension::Python;
 pub struct Installed {
     /// The Python with its packages; `None` on a node without one.
     pub interpreter: Option<PathBuf>,
-    /// The variables that its processes get in addition to those of the node.
+    /// The variables that its processes get in addition to the variables of the node.
     pub variables: Vec<(OsString, OsString)>,
     /// The copy of its folder.
     pub folder: Option<PathBuf>,
@@ -34,7 +34,7 @@ impl Environment {
     /// Returns [`EnvError`], which has the output of `uv` if that has failed.
     ///
     /// # Cancel safety
-    /// Dropping the future ends a build. The next one starts over.
+    /// Dropping the future ends a build. The next build starts over.
     pub async fn install(&self, node: &Node, into: Option<&Path>) -> Result<Installed> {
         let own = node.extension::<Python>().map(|python| python.interpreter().to_owned());
         let packages =
@@ -69,7 +69,8 @@ impl Environment {
         .await
     }
 
-    /// `python/mobula/_runtime/environment.py` reads those whose names begin with `MOBULA_ENV_`.
+    /// `python/mobula/_runtime/environment.py` reads the variables whose names begin with
+    /// `MOBULA_ENV_`.
     fn variables(&self, installed: &Installed, own: Option<&Path>) -> Vec<(OsString, OsString)> {
         let mut variables = Vec::new();
         if let Some(venv) = &installed.packages {

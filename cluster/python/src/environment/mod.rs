@@ -33,9 +33,9 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
 /// The names of its parts among the files of a job. No file of a user has a slash in its name.
 const FILE_NAMES: [&str; 3] =
     ["environment/contents", "environment/packages", "environment/folder"];
-/// The requirement that marks packages as an addition to those of the node. Among the requirements,
-/// it keeps the encoding and stays with its packages in [`Environment::over`]. It applies to no
-/// Python, so a node of an earlier release skips it and installs only the others.
+/// The requirement that marks packages as an addition to the packages of the node. Among the
+/// requirements, it keeps the encoding and stays with its packages in [`Environment::over`]. It applies
+/// to no Python, so a node of an earlier release skips it and installs only the others.
 const KEEP_INSTALLED: &str = "mobula-keep-installed ; python_version < '0'";
 
 /// Packages, variables and a folder. The default is the environment of the node itself.

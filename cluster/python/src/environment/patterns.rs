@@ -88,7 +88,7 @@ impl Patterns {
     }
 }
 
-/// Returns the user's list for all repositories, and then the one for the repository at `top`.
+/// Returns the user's list for all repositories, and then the list for the repository at `top`.
 ///
 /// Only Git knows where its settings and its work trees put them. Without it, the defaults apply.
 fn personal_lists(top: &Path) -> impl Iterator<Item = PathBuf> {

@@ -2,7 +2,7 @@
 //! that are known not to fit.
 //!
 //! Invariants:
-//! - **MG-1** The process that is ended is the one whose work is cheapest to repeat, among those that are
+//! - **MG-1** The process that is ended is the one whose work is cheapest to repeat, among the processes that are
 //!   large enough for their end to help.
 //! - **MG-2** None is ended while other programs are to blame for nearly all of the memory.
 //! - **MG-3** A replica that serves is not ended for the sake of one that is loading, or of a process that has grown.
@@ -59,7 +59,7 @@ struct Findings {
 struct ReplicaSize {
     /// The code of the latest replica.
     code: ObjectId,
-    /// When one with that code was ended, and how much it would have needed at least.
+    /// When a replica with that code was ended, and how much it would have needed at least.
     ended: Option<(Instant, u64)>,
 }
 
@@ -124,7 +124,7 @@ pub(crate) fn admit_replica(node: &Node, service: &str, code: ObjectId) -> Resul
 }
 
 impl Findings {
-    /// Notes the start of a replica, and returns what an ended one with the same code would have needed.
+    /// Notes the start of a replica, and returns what an ended replica with the same code would have needed.
     fn begin(&self, service: &str, code: ObjectId) -> u64 {
         let mut sizes = self.by_service.lock();
         let ended = sizes.remove(service).filter(|it| it.code == code).and_then(|it| it.ended);
@@ -133,7 +133,7 @@ impl Findings {
         ended.map_or(0, |(_, bytes)| bytes)
     }
 
-    /// What a replica has leaked is not needed by the next one.
+    /// What a replica has leaked is not needed by the next replica.
     fn note_end(&self, replica: &Candidate, reserve_bytes: u64) {
         let bytes = match replica.is_loading {
             true => replica.private_bytes + reserve_bytes,
@@ -145,7 +145,7 @@ impl Findings {
     }
 }
 
-/// Returns the memory for a further replica, and for the rest of those that are loading.
+/// Returns the memory for a further replica, and for the rest of the replicas that are loading.
 fn needed_bytes(candidates: &[Candidate], service: &str, known_bytes: u64) -> u64 {
     let is_replica =
         |it: &&Candidate| it.purpose.work == Work::Replica && it.purpose.owner == service;

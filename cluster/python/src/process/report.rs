@@ -7,7 +7,7 @@ use mobula_actors::observe::Gauge;
 use mobula_node::{StatusTable, StatusValue};
 use mobula_resources::process::roster::{Census, Measured, Purpose};
 
-/// The number of owners that get metrics of their own. Further ones share the name `other`.
+/// The number of owners that get metrics of their own. Further owners share the name `other`.
 const OWNERS_MAX: usize = 256;
 
 /// The owners for which metrics have been reported. A gauge cannot be removed, so theirs are set to zero

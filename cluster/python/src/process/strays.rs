@@ -21,7 +21,7 @@ static SWEEPER: LazyLock<Option<(String, Sweeper)>> = LazyLock::new(|| {
     Some((token, sweeper))
 });
 
-/// Returns the variable that makes a process mark its children, unless this system cannot find those.
+/// Returns the variable that makes a process mark its children, unless this system cannot find the children.
 pub(super) fn variable() -> Option<(&'static str, &'static str)> {
     SWEEPER.as_ref().map(|(token, _)| (TOKEN_VARIABLE, token.as_str()))
 }

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 
 use super::launch::Launch;
 
-/// The process of a worker. Dropping it kills the process and those that it has started.
+/// The process of a worker. Dropping it kills the process and the processes that it has started.
 #[derive(Debug)]
 pub struct Worker {
     process: Process,
@@ -131,7 +131,7 @@ impl WorkerHandle {
         self.pid
     }
 
-    /// Kills the process and those that it has started.
+    /// Kills the process and the processes that it has started.
     pub fn kill(&self) {
         self.group.kill();
     }

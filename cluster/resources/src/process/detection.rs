@@ -55,8 +55,8 @@ pub fn offered_gpus() -> Result<Vec<u64>, String> {
     Ok(offered.collect())
 }
 
-/// Warns if this host shows fewer GPUs than were stated. One without a driver and without a selection may
-/// only be counting, as in a test.
+/// Warns if this host shows fewer GPUs than were stated. A host without a driver and without a selection
+/// may only be counting, as in a test.
 pub fn warn_of_missing_gpus(stated: usize) {
     let selected = std::env::var(VISIBLE).ok().map(|names| count_of(&names));
     let found = offered_gpus().ok().map(|gpus| gpus.len()).filter(|count| *count > 0);

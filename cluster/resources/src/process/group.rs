@@ -1,5 +1,5 @@
-//! A child process and those that it starts, which end together. Those that leave its process group are
-//! on their own.
+//! A child process and the processes that it starts, which end together. Processes that leave its
+//! process group are on their own.
 
 use std::io;
 use std::process::{Child, ExitStatus};
@@ -19,7 +19,7 @@ const COLLECT_INTERVAL: Duration = Duration::from_millis(20);
 /// How many times, about a minute in all.
 const COLLECTIONS_MAX: usize = 3_000;
 
-/// A process and those that it started, unless they left its group.
+/// A process and the processes that it started, unless they left its group.
 pub(super) struct Group(Mutex<Option<Pid>>);
 
 impl Group {
@@ -89,8 +89,8 @@ impl Drop for Started {
     }
 }
 
-/// Collects the processes of a killed group that have become children of this one. That happens if it is
-/// process 1 of a container: nobody else would do it, and they would count as processes for ever.
+/// Collects the processes of a killed group that have become children of this process. That happens if
+/// it is process 1 of a container: nobody else would do it, and they would count as processes for ever.
 async fn collect(group: Pid) {
     let mut again = interval(COLLECT_INTERVAL);
     for _ in 0..COLLECTIONS_MAX {
@@ -101,7 +101,7 @@ async fn collect(group: Pid) {
     }
 }
 
-/// Collects those that have ended, and says whether these were all.
+/// Collects the processes that have ended, and says whether these were all.
 fn collect_ended(group: Pid) -> bool {
     loop {
         match waitpgid(group, WaitOptions::NOHANG) {

@@ -131,7 +131,7 @@ struct Entry {
 }
 
 impl Roster {
-    /// Lists a process until the result is dropped. The kernel prefers one with a purpose to the node when
+    /// Lists a process until the result is dropped. The kernel prefers a process with a purpose to the node when
     /// memory runs out.
     pub fn list(
         self: Arc<Self>,
@@ -240,7 +240,8 @@ impl Roster {
     }
 
     /// Returns the processes with a purpose that have ended since the last call, so that their daemons can be
-    /// ended too. A worker for tasks counts only if it has crashed, since the node retires those whenever it likes.
+    /// ended too. A worker for tasks counts only if it has crashed, since the node retires such workers whenever it
+    /// likes.
     pub fn take_ended(&self) -> Vec<u32> {
         mem::take(&mut *self.ended.lock())
     }

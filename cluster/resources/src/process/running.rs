@@ -20,12 +20,13 @@ use super::program::Program;
 use super::roster::{Listing, Purpose, Roster};
 use super::visible::Naming;
 
-/// How long the output of a process that has ended may stay open, because of those that left its group.
+/// How long the output of a process that has ended may stay open, because of the processes that left its
+/// group.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A child process that knows no protocol, together with the processes that it starts.
 ///
-/// They have a process group of their own. All of them are killed when the first one ends, when this
+/// They have a process group of their own. All of them are killed when the first process ends, when this
 /// is dropped, and when the node ends, even by SIGKILL.
 ///
 /// # Examples
@@ -59,7 +60,8 @@ impl ChildProcess {
     /// Starts `command` with the variables and the standard streams that it has.
     ///
     /// The processor time of `share` sets `OMP_NUM_THREADS` unless the command sets it. If
-    /// `devices` has GPUs, the process sees only those. To limit memory, see [`ProcessGroup::exceeds`].
+    /// `devices` has GPUs, the process sees only these GPUs. To limit memory, see
+    /// [`ProcessGroup::exceeds`].
     ///
     /// # Errors
     /// Returns the error of the operating system, for example if the program does not exist.
@@ -131,7 +133,8 @@ impl ChildProcess {
         self.group.clone()
     }
 
-    /// Waits until the process has ended, kills those that it has left behind, and returns its status.
+    /// Waits until the process has ended, kills the processes that it has left behind, and returns its
+    /// status.
     ///
     /// # Errors
     /// Fails if the status has been returned before.

@@ -28,7 +28,8 @@ fn sh(script: &str) -> Program {
     Program::new("sh").arg("-c").arg(script)
 }
 
-/// The states of the processes of a group, such as `S` for one that sleeps and `Z` for a zombie.
+/// The states of the processes of a group, such as `S` for a process that sleeps and `Z` for a
+/// zombie.
 fn states(group: Pid) -> String {
     let stats = std::fs::read_dir("/proc").unwrap().flatten();
     let stats = stats.filter_map(|entry| std::fs::read_to_string(entry.path().join("stat")).ok());

@@ -1,5 +1,5 @@
-//! Which GPUs a child process sees: those that its actors have a share of, which are its first ones in
-//! every language and library (PX-9).
+//! Which GPUs a child process sees: the GPUs that its actors have a share of, which are its first GPUs
+//! in every language and library (PX-9).
 
 use mobula_actors::demand::{DeviceKind, DeviceShare};
 
@@ -60,7 +60,7 @@ fn by_driver(_: &[u32], _: Naming) -> Option<Variables> {
     None
 }
 
-/// Without NVML a GPU has no other name than its place, among those that this node sees.
+/// Without NVML a GPU has no other name than its place, among the GPUs that this node sees.
 fn by_number(ordinals: &[u32], visible: Option<&str>) -> Variables {
     let Some(names) = visible else {
         return vec![(VISIBLE, listed(ordinals)), (ORDER, "PCI_BUS_ID".into())];

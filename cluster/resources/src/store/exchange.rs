@@ -15,7 +15,7 @@ use super::{ObjectError, Store};
 /// Idle objects that leave memory for the place of another one on disk.
 struct Replacements {
     objects: Vec<(ObjectId, Bytes)>,
-    /// What the other one needs beyond their memory.
+    /// What the object on disk needs beyond their memory.
     missing_bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-"""Converts between the columns of a pipeline and those of a table, exactly or not at all (LK-3)."""
+"""Converts between the columns of a pipeline and the columns of a table, exactly or not at all (LK-3)."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def for_writing(
 
 
 def common_type(kind: pa.DataType) -> pa.DataType | None:
-    """The type for such values among those that Delta Lake and Iceberg both have."""
+    """The type for such values among the types that Delta Lake and Iceberg both have."""
     if isinstance(kind, pa.BaseExtensionType):
         return _replaced(kind.storage_type, common_type)
     if pa.types.is_dictionary(kind):

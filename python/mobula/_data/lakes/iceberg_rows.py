@@ -62,7 +62,10 @@ def _deleted_positions(files: Any, task: Any) -> BitMap64:
 def _struct(
     values: pa.StructArray, stored: Sequence[Any], fields: Sequence[Any], constants: dict[int, Any]
 ) -> pa.StructArray:
-    """Matches fields by their ids. One that a file lacks has the value of its partition, or its default."""
+    """Matches fields by their ids.
+
+    A field that a file lacks has the value of its partition, or its default.
+    """
     by_id = {it.field_id: it for it in stored}
 
     def column(field: Any) -> pa.Array:

@@ -1,4 +1,4 @@
-"""The earlier form of the functions in a trial or a worker. Those of its context are functions here."""
+"""The earlier form of the functions in a trial or a worker. The methods of its context are functions here."""
 
 from __future__ import annotations
 

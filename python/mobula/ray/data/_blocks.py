@@ -23,7 +23,7 @@ RUN_ROWS_MAX, RUN_BYTES = 4_096, 8 << 20
 class Part:
     """Consecutive rows of a table."""
 
-    #: The table of exactly these rows, or a reference to an encoded one that has `total` rows.
+    #: The table of exactly these rows, or a reference to an encoded table that has `total` rows.
     data: Any
     rows: int
     size: int
@@ -66,7 +66,7 @@ class Block:
     make: Callable[[list[pa.Table]], Iterable[pa.Table]] | None = None
     #: How many rows `make` gives, if that is known.
     promised: int | None = None
-    #: For a write that can be continued, how many blocks of the source are done with this one.
+    #: For a write that can be continued, how many blocks of the source are done with this block.
     progress: int | None = None
 
     @classmethod
@@ -155,7 +155,7 @@ def slices(table: pa.Table, lengths: Iterable[int]) -> Iterator[pa.Table]:
 
 
 def batches(tables: Iterable[pa.Table], rows: int) -> Iterator[pa.Table]:
-    """Yields tables of so many rows. Only the last one can be shorter."""
+    """Yields tables of so many rows. Only the last table can be shorter."""
     waiting: list[pa.Table] = []
     count = 0
     for table in tables:

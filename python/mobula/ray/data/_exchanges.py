@@ -35,7 +35,7 @@ Reduce = Callable[..., Iterable[pa.Table]]
 
 @dataclass(frozen=True)
 class Ranges:
-    """Divides rows by their keys, so that the partitions are in the order of those."""
+    """Divides rows by their keys, so that the partitions are in the order of the keys."""
 
     #: The keys of each input. The rows have the column `POSITION` by then.
     keys: Sequence[Sequence[str]]
@@ -66,7 +66,7 @@ class Ranges:
         table = having(_numbered(next(tables), starts[index]), keys)
         if not len(bounds) or not len(table):
             return slices(table, [len(table), *[0] * (parts - 1)])
-        # Each row comes after the bounds that it equals, since those are first and sorting is stable.
+        # Each row comes after the bounds that it equals, since the bounds are first and sorting is stable.
         both = joined([bounds, _renumbered(table, keys)])
         order = order_of(both, both.column_names, self.descending)
         is_bound = order < len(bounds)
@@ -124,7 +124,7 @@ def repartitioned(parts: int, run: Run, plan: Plan) -> list[Block]:
 
 
 def with_rows(rows: int, is_strict: bool, run: Run, plan: Plan) -> Iterator[Block]:
-    """Divides longer blocks. If it is strict, it also merges shorter ones."""
+    """Divides longer blocks. If it is strict, it also merges shorter blocks."""
     rest: list[Block] = []
     for block in plan.computed(run):
         whole, left = divmod(sum(it.rows for it in (*rest, block)), rows)

@@ -1,7 +1,7 @@
 """Converts between Arrow's tables and the rows and batches that Ray's programs expect.
 
 A `Path` is a struct with its text. Any other value that Arrow cannot hold is a struct with its pickle. Where
-a conversion of Ray loses something, this one does too, and warns.
+a conversion of Ray loses something, the conversion here does too, and warns.
 """
 
 from __future__ import annotations

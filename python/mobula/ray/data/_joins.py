@@ -72,7 +72,7 @@ class Join:
         return pa.table({**named, **dict(zip(ORDER, order))})
 
     def _keys(self, left: pa.Table, right: pa.Table) -> pa.Table:
-        """Returns those of the left rows and then those of the right ones, in common types."""
+        """Returns the keys of the left rows and then the keys of the right rows, in common types."""
         names = [str(index) for index in range(len(self.on))]
         sides = (left, self.on), (right, self.right_on)
         keys = joined([pa.table([table[key] for key in own], names) for table, own in sides])

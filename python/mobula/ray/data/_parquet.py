@@ -24,7 +24,7 @@ from .datasource.file_datasink import Content, _FileDatasink
 
 # How many files are asked for their metadata at a time.
 LISTING_THREADS = 16
-# Data that needs several blocks gets ones of this size, so that the cores finish together.
+# Data that needs several blocks gets blocks of this size, so that the cores finish together.
 TASK_BYTES = 16 << 20
 # A row group is read in runs of about this size.
 RUN_BYTES = 32 << 20

@@ -1,7 +1,7 @@
 """Reads tables with the types that pipelines give them, for `DataContext.use_pipeline_readers`.
 
-A pipeline takes columns only from the folders below a path, and Ray also from those in the path. These follow
-the rules of `features/data/src/source/partitions.rs`.
+A pipeline takes columns only from the folders below a path, and Ray also from the folders in the path. These
+follow the rules of `features/data/src/source/partitions.rs`.
 """
 
 from __future__ import annotations

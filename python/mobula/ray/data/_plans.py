@@ -1,7 +1,8 @@
 """Executes the recipe of a dataset as a stream of blocks, in their order.
 
-Each stage is a generator that pulls blocks from the one before, and keeps a bounded number of them under way.
-The rules by which steps share a process and blocks share a task are Ray's, because they decide the batches.
+Each stage is a generator that pulls blocks from the stage before, and keeps a bounded number of them under
+way. The rules by which steps share a process and blocks share a task are Ray's, because they decide the
+batches.
 """
 
 from __future__ import annotations
@@ -100,9 +101,9 @@ class Run(ExitStack):
         super().__init__()
         #: With a limit, stages begin with one task, since that is often enough.
         self.context, self.figures, self.is_limited = context, figures, is_limited
-        #: Those of the whole plan.
+        #: The pools of the whole plan.
         self.pools: list[Pool] = []
-        #: Whether its blocks outlast it. Those must not keep all the blocks that they were made from.
+        #: Whether its blocks outlast it. Such blocks must not keep all the blocks that they were made from.
         self.is_lasting = False
 
     @cached_property
@@ -115,7 +116,7 @@ class Run(ExitStack):
 
     @cached_property
     def usable(self) -> dict[str, float]:
-        """Stages that need the same resource can count only on what was free before the first one began."""
+        """Stages that need the same resource can count only on what was free before the first stage began."""
         users = Counter(name for pool in self.pools for name in pool.reserved)
         contested = {name for it in self.pools if it.actors for name in it.reserved if users[name] > 1}
         deadline = time.monotonic() + SETTLING_S
@@ -166,7 +167,7 @@ class Run(ExitStack):
         bundles: Iterable[list[Block]],
         passes: Callable[[Block], bool] = lambda block: block.make is None,
     ) -> Iterator[list[Block]]:
-        """Yields the blocks that each bundle becomes. Without steps, one that `passes` needs no task."""
+        """Yields the blocks that each bundle becomes. Without steps, a block that `passes` needs no task."""
         return self.enter_context(closing(self._results(steps, pool, bundles, passes)))
 
     def _results(

@@ -1,7 +1,7 @@
 """The functions that create a dataset.
 
 Each takes `override_num_blocks`. The readers of files also take the options of `FileBasedDatasource`, with
-`arrow_open_stream_args` for `open_stream_args`, and those of `Dataset.map` that place tasks. They raise
+`arrow_open_stream_args` for `open_stream_args`, and the options of `Dataset.map` that place tasks. They raise
 `FileNotFoundError` for a path that does not exist, and `ValueError` if they find no file.
 """
 

@@ -236,7 +236,7 @@ def _files_of(plan: Plan) -> Iterator[str]:
 
 
 def _split(options: dict[str, Any], mode: Any) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Takes out the options of a sink of files, and those that place its tasks."""
+    """Takes out the options of a sink of files, and the options that place its tasks."""
     sink = {name: options.pop(name) for name in SINK_OPTIONS if name in options}
     if (rows := options.pop("num_rows_per_file", None)) is not None:
         sink["min_rows_per_file"] = rows

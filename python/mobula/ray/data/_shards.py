@@ -70,7 +70,7 @@ class Shards:
 class Dealer:
     def __init__(self, plan: Plan, context: DataContext, is_equal: bool) -> None:
         self.plan, self.context, self.is_equal = plan, context, is_equal
-        #: It tells the epochs of this actor from those before a restart.
+        #: It tells the epochs of this actor from the epochs before a restart.
         self.life = os.urandom(8)
         self.readers: Any = None
         #: How many epochs each reader has begun.

@@ -73,7 +73,7 @@ class Step:
     pool: Pool = Pool()
     #: An actor calls this when it starts.
     prepare: Callable[[], object] | None = None
-    #: A task gets at least so many rows, unless it is the last one.
+    #: A task gets at least so many rows, unless it is the last task.
     rows_min: int = 0
     #: Its result stays the same if a block is divided at multiples of this.
     unit: int | None = None
@@ -158,7 +158,10 @@ class Workers:
         return job
 
     def collect(self, timeout: float | None) -> None:
-        """Waits until a job has ended or an actor is ready. Raises the error of one that has failed."""
+        """Waits until a job has ended or an actor is ready.
+
+        Raises the error of a job or an actor that has failed.
+        """
         while ready := wait([*self.running, *self.starting], timeout=timeout)[0]:
             result, timeout = get(ref := ready[0]), 0
             if ref in self.starting:

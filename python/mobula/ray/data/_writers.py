@@ -1,6 +1,6 @@
 """Writes a dataset to a sink.
 
-Each write of files adds new ones to a folder, and a failed write changes nothing. On a disk, the files are
+Each write of files adds new files to a folder, and a failed write changes nothing. On a disk, the files are
 made in a hidden folder and moved at the end.
 """
 

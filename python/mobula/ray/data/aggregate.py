@@ -106,7 +106,7 @@ class AggregateFnV2(AggregateFn, Generic[State, Result]):
 
 
 class _Aggregation(AggregateFn):
-    """One that pyarrow computes for all groups at once."""
+    """An aggregation that pyarrow computes for all groups at once."""
 
     #: Its name in pyarrow.
     function: ClassVar[str]

@@ -9,7 +9,7 @@ from typing import Any
 from .._missing import getattr_of
 from . import _formats
 
-#: The blocks that a program gets are tables of pyarrow. Those that it gives may also be data frames.
+#: The blocks that a program gets are tables of pyarrow. The blocks that it gives may also be data frames.
 Block = Any
 
 

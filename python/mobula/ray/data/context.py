@@ -67,9 +67,9 @@ _AMOUNTS = """default_hash_shuffle_parallelism large_args_threshold max_hash_shu
 
 
 class DataContext(_Settings):
-    """The settings of this process. A dataset keeps those that held when its reader was called.
+    """The settings of this process. A dataset keeps the settings that held when its reader was called.
 
-    Setting one that `docs/reference/ray-data.md` does not list raises `NotImplementedError`.
+    Changing a setting that `docs/reference/ray-data.md` does not list raises `NotImplementedError`.
     """
 
     _current: ClassVar[DataContext]

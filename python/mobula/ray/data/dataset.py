@@ -49,7 +49,7 @@ class Dataset(Results, Shortcuts):
         """Replaces each row by what a function, or an instance of a class, returns for it.
 
         The options are `fn_args`, `fn_kwargs`, `fn_constructor_args`, `fn_constructor_kwargs`, `compute`,
-        `concurrency`, and those of `ray.remote` that place and retry work, such as `num_gpus`.
+        `concurrency`, and the options of `ray.remote` that place and retry work, such as `num_gpus`.
         """
         return self._then(UserFunction.step("map", fn, options))
 
@@ -205,7 +205,7 @@ class Dataset(Results, Shortcuts):
         return self._of(self._lasting_blocks())
 
     def split(self, n: int, *, equal: bool = False, locality_hints: Any = None) -> list[Dataset]:
-        """Returns `n` parts with equally many blocks, or with `equal` as many rows without the last ones."""
+        """Returns `n` parts with equally many blocks, or with `equal` as many rows without the last rows."""
         if n < 1 or (locality_hints and len(locality_hints) != n):
             raise ValueError("`n` must be at least 1, and the length of `locality_hints`")
         blocks = self._lasting_blocks()
@@ -215,7 +215,9 @@ class Dataset(Results, Shortcuts):
         return [self._of(blocks[starts[index] : starts[index + 1]]) for index in range(n)]
 
     def streaming_split(self, n: int, *, equal: bool = False, **options: Any) -> list[DataIterator]:
-        """Returns `n` iterators. Their first loops share one execution, their second loops the next one.
+        """Returns `n` iterators.
+
+        Their first loops share one execution, their second loops the next execution.
 
         With `equal`, the last rows are left out to make their lengths equal. `locality_hints` has no effect.
         """
@@ -234,7 +236,7 @@ class Dataset(Results, Shortcuts):
         return [self._of(it) for it in cut(blocks, numpy.diff(ends).tolist())]
 
     def split_proportionately(self, proportions: Sequence[float]) -> list[Dataset]:
-        """Returns parts with these shares of the rows, and one with the rest. None of them is empty."""
+        """Returns parts with these shares of the rows, and a part with the rest. None of them is empty."""
         if not proportions or sum(proportions) >= 1 or min(proportions) <= 0:
             raise ValueError("`proportions` must be positive, and add up to less than 1")
         rows = self.materialize()
@@ -260,7 +262,7 @@ class Dataset(Results, Shortcuts):
         return train, test
 
     def num_blocks(self) -> int:
-        """Returns the number of blocks that exist, or else the one that the program has chosen, or 1."""
+        """Returns the number of blocks that exist, or else the number that the program has chosen, or 1."""
         is_given = isinstance(source := self._plan.source, Given)
         return len(getattr(source, "blocks", ())) if is_given else self._blocks or 1
 

@@ -46,7 +46,10 @@ class DataIterator:
         local_shuffle_seed: int | None = None,
         **others: Any,
     ) -> Iterable[Any]:
-        """Returns batches in the format "numpy", "pandas" or "pyarrow". Only the last one can be shorter."""
+        """Returns batches in the format "numpy", "pandas" or "pyarrow".
+
+        Only the last batch can be shorter.
+        """
         refuse("iter_batches", others, _HINTS)
         _formats.check_format(batch_format)
         if batch_size is not None and batch_size < 1:

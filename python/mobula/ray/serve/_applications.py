@@ -70,7 +70,8 @@ def run(
     route_prefix: str | None = "/",
     logging_config: Any = None,
 ) -> DeploymentHandle:
-    """Deploys an application in place of the one with this name, and returns the handle of its ingress.
+    """Deploys an application in place of the application with this name, and returns the handle of its
+    ingress.
 
     It answers HTTP requests below `route_prefix`, unless that is None. On a cluster, it outlives this
     program. With `blocking`, this returns only after Ctrl-C. Raises `RayServeException` if a replica cannot
@@ -164,7 +165,7 @@ def _undo(rollout: Rollout, app: str) -> str:
 
 
 def _retire(old: list[Name], before: list[Name] | None) -> None:
-    """Routes requests to all services but the old ones, and then stops those."""
+    """Routes requests to all services but the `old` services, and then stops these."""
     router = _router([name for name in _names() if name not in old])
     if ROUTER not in _services():
         stop(old)

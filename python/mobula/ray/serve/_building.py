@@ -50,7 +50,7 @@ class Part(NamedTuple):
 class Builder:
     def __init__(self, app_name: str) -> None:
         self.app_name = app_name
-        #: Each comes after those among its arguments.
+        #: Each comes after the applications among its arguments.
         self.parts: dict[Application, Part] = {}
 
     def add(self, application: Application, route: str | None = None) -> Name:

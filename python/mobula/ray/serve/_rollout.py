@@ -1,4 +1,4 @@
-"""Replaces the deployments of an application, and keeps the running ones for as long as it can."""
+"""Replaces the deployments of an application, and keeps the running deployments for as long as it can."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from ._host import Host
 
 class Rollout:
     def __init__(self, running: list[Name], obsolete: list[Name]) -> None:
-        """Both are services of the application. The new version has no use for the `obsolete` ones."""
+        """Both are services of the application. The new version has no use for the `obsolete` services."""
         self.running, self.obsolete = running, obsolete
         self.updated: list[tuple[Running, Part]] = []
         self.started: list[Name] = []
         self.replaced: list[Name] = []
-        #: The services of the earlier version that were stopped for the sake of the new one.
+        #: The services of the earlier version that were stopped for the sake of the new version.
         self.missing: set[Name] = set()
 
     def run(self, parts: list[Part]) -> None:

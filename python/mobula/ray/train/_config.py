@@ -84,7 +84,7 @@ class CheckpointConfig:
         check_mode(self.checkpoint_score_order, "checkpoint_score_order")
 
     def _kept(self, saved: Sequence[Saved]) -> list[Saved]:
-        """Returns those that remain of checkpoints and their metrics, which are in the order of their age."""
+        """Returns the checkpoints that remain, with their metrics. They are in the order of their age."""
         if self.num_to_keep is None:
             return list(saved)
         metric, mode = self.checkpoint_score_attribute, self.checkpoint_score_order
@@ -125,7 +125,7 @@ class RunConfig:
         self.checkpoint_config = self.checkpoint_config or CheckpointConfig()
 
     def _folder(self, prefix: str) -> str:
-        """Returns the folder of the run. Without a name, each call returns a new one."""
+        """Returns the folder of the run. Without a name, each call returns a new folder."""
         storage = local_path(self.storage_path or STORAGE_DEFAULT)
         return os.path.join(storage, self.name or f"{prefix}_{timestamp()}")
 

@@ -31,7 +31,7 @@ class Folder(NamedTuple):
 
     @classmethod
     def read(cls, path: str) -> tuple[Folder, dict[str, Any]]:
-        """Also returns those of the settings that could be stored."""
+        """Also returns the settings that could be stored."""
         if not os.path.isfile(f"{path}/{SETTINGS}"):
             raise RuntimeError(
                 f"{path} has no experiment of mobula.ray: check with `Tuner.can_restore` first"

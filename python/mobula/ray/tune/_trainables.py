@@ -63,7 +63,7 @@ class Wrapped:
             raise TypeError(
                 f"Tune runs a plain function, a `Trainable` class or a trainer, not {trainable!r}"
             )
-        # A function that has `functools.wraps` needs the resources of the one that it calls.
+        # A function that has `functools.wraps` needs the resources of the function that it calls.
         inner = inspect.unwrap(trainable) if inspect.isfunction(trainable) else None
         return cls(trainable, resources=inner.resources if isinstance(inner, Wrapped) else None)
 

@@ -115,7 +115,7 @@ class _Session:
         self.saved = self.config._kept(before)
         state = [(os.path.basename(kept.path), its) for kept, its in self.saved]
         dropped = {it.path for it, _ in before} - {it.path for it, _ in self.saved}
-        # Only once the driver has the new state does nothing need those.
+        # Only once the driver has the new state does nothing need the dropped checkpoints.
         try:
             self.me.report(result=result, state=state)
         except Stopped:

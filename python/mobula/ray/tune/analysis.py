@@ -16,7 +16,7 @@ from .result_grid import Result, ResultGrid, _best
 from .tuner import TuneConfig, Tuner
 
 __getattr__ = getattr_of(__name__)
-#: In Ray this is a package, so its modules are looked for, and `_extras` has those that exist.
+#: In Ray this is a package, so its modules are looked for, and `_extras` has the modules that exist.
 __path__: list[str] = []
 
 #: The earlier names of options.
@@ -39,7 +39,7 @@ def run(
     """Runs a `Tuner`. The `options` are the fields of `TuneConfig`, `RunConfig` and the classes in that.
 
     `resume=True` continues the experiment with this `name`, and `"AUTO"` does so if there is one. The
-    options that are given then replace the stored ones, but the kind of searcher cannot change. Raises
+    options that are given then replace the stored options, but the kind of searcher cannot change. Raises
     `TuneError` after all trials if some have failed, unless `raise_on_failed_trial` is false.
     """
     options = _with_present_names(options)

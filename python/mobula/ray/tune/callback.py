@@ -12,7 +12,7 @@ __getattr__ = getattr_of(__name__)
 
 
 class Callback:
-    """The base of a callback. `iteration` counts the events, and `trials` are those that have begun."""
+    """The base of a callback. `iteration` counts the events, and `trials` are the trials that have begun."""
 
     def setup(self, **info: Any) -> None:
         """Runs first, and gets `stop`, `num_samples` and `total_num_samples`."""

@@ -6,7 +6,7 @@ from .._missing import getattr_of
 from .result_grid import Result
 
 __getattr__ = getattr_of(__name__)
-#: In Ray this is a package, so its modules are looked for, and `_extras` has those that exist.
+#: In Ray this is a package, so its modules are looked for, and `_extras` has the modules that exist.
 __path__: list[str] = []
 
 

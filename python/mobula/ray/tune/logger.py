@@ -9,7 +9,7 @@ from .callback import Callback
 from .experiment import Trial
 
 __getattr__ = getattr_of(__name__)
-#: In Ray this is a package, so its modules are looked for, and `_extras` has those that exist.
+#: In Ray this is a package, so its modules are looked for, and `_extras` has the modules that exist.
 __path__: list[str] = []
 
 

@@ -74,7 +74,7 @@ class CLIReporter(ProgressReporter):
         self._added[metric] = representation or metric
 
     def add_parameter_column(self, parameter: str, representation: str | None = None) -> None:
-        """Shows this parameter, and no longer those that have not been named."""
+        """Shows this parameter, and no longer the parameters that have not been named."""
         self._parameters[parameter] = representation or parameter
 
     def setup(self, **info: Any) -> None:

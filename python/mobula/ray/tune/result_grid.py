@@ -115,7 +115,7 @@ def _best(trials: Sequence[R], goal: Goal, scope: str) -> R:
 
 
 def _score(trial: Any, goal: Goal, scope: str) -> float:
-    """The trials that FLAML has run by itself have only a summary of each metric, as those of Ray do."""
+    """The trials that FLAML has run by itself have only a summary of each metric, as the trials of Ray do."""
     if isinstance(trial, Result):
         return trial._score(goal, scope)
     summary = trial.metric_analysis.get(goal.metric, {})

@@ -12,7 +12,7 @@ from .._missing import getattr_of
 from ._metrics import Goal, flattened
 
 __getattr__ = getattr_of(__name__)
-#: In Ray this is a package, so its modules are looked for, and `_extras` has those that exist.
+#: In Ray this is a package, so its modules are looked for, and `_extras` has the modules that exist.
 __path__: list[str] = []
 
 #: Gets the number of a trial and its results so far, and returns whether to stop it.

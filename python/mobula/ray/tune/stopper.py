@@ -53,7 +53,7 @@ class TrialPlateauStopper(Stopper):
     """Ends a trial once the standard deviation of its last `num_results` values is below `std`.
 
     It spares the trials that have fewer than `grace_period` results, and with `metric_threshold` and `mode`
-    also those whose last value is worse than that.
+    also the trials whose last value is worse than that.
     """
 
     def __init__(

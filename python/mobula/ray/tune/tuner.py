@@ -92,8 +92,8 @@ class Tuner:
     ) -> Tuner:
         """Returns a tuner whose `fit` continues the experiment in a folder, with the settings that it had.
 
-        Unfinished trials continue from their checkpoints. Failed ones do so with `resume_errored`, and start
-        over with `restart_errored`. A `param_space` with references must be passed again. Raises
+        Unfinished trials continue from their checkpoints. Failed trials do so with `resume_errored`, and
+        start over with `restart_errored`. A `param_space` with references must be passed again. Raises
         `RuntimeError` if the folder has no experiment. It has pickles, so restore only what you trust.
         """
         refuse("Tuner.restore", others)
@@ -119,7 +119,7 @@ class Tuner:
         return tuner
 
     def fit(self) -> ResultGrid:
-        """Runs the trials. Those that fail have their `error` in the result, and raise nothing."""
+        """Runs the trials. Trials that fail have their `error` in the result, and raise nothing."""
         name = self._trainable.name
         folder = self._folder or Folder(self._run_config._folder(name), os.urandom(4).hex(), name, _seed())
         experiment = Experiment(self._trainable, self._space, self._config, self._run_config, folder)
@@ -158,7 +158,7 @@ def _with_constants(space: dict[str, Any], earlier: dict[Path, Any] | None) -> A
     """The stored trials have run with the earlier constants, and their results must say so."""
     if earlier is None:
         return space
-    # The folders of 0.4.0 have only the plain ones.
+    # The folders of 0.4.0 have only the plain constants.
     given = {path: it for path, it in constants(space) if is_plain(it) or path in earlier}
     if earlier == given:
         return space

@@ -8,7 +8,7 @@ from typing import Any
 from .._missing import getattr_of, refuse
 
 __getattr__ = getattr_of(__name__)
-#: In Ray this is a package, so its modules are looked for, and `_extras` has those that exist.
+#: In Ray this is a package, so its modules are looked for, and `_extras` has the modules that exist.
 __path__: list[str] = []
 
 

@@ -126,7 +126,7 @@ def _record(changes: list[Change]) -> None:
     series = [(f"ray_{name}", tags, operation, float(value)) for name, tags, operation, value in changes]
     request = features.send(session, "metrics", series)
     request.when_settled(partial(_report_refusal, request))
-    # Sums need no order, but a later value of a gauge must not overtake this one.
+    # Sums need no order, but a later value of a gauge must not overtake this value.
     if changes[0][2] == "set":
         request.wait()
 

@@ -4,7 +4,7 @@
 mod portable;
 mod procfs;
 
-/// Measures processes by their ids. One that has ended has no values.
+/// Measures processes by their ids. A process that has ended has no values.
 pub trait Usage {
     /// Returns the children of a process.
     fn children(&self, process: i32) -> Vec<i32>;

@@ -58,7 +58,7 @@ fn read_bytes(path: &str, field: &str) -> Option<u64> {
 }
 
 /// Adds up the first times in the text of `/proc/PID/stat`: the user and system time of the process, and
-/// then those of its ended children.
+/// then the times of its ended children.
 fn used_ticks(stat: &str, count: usize) -> Option<u64> {
     // The program's name precedes them, and can contain spaces and parentheses.
     let (_, values) = stat.rsplit_once(')')?;

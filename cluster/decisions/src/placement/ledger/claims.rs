@@ -45,7 +45,7 @@ pub struct Claimant {
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     claimant: Claimant,
-    /// Those that have not started yet.
+    /// The demands that have not started yet.
     demands: Vec<Demand>,
     until: Time,
 }

@@ -17,7 +17,7 @@ use crate::protocol::NodeProtocol;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Nodes that transfer objects as between hosts. The first one has put an object.
+/// Nodes that transfer objects as between hosts. The first node has put an object.
 struct Audience {
     nodes: Vec<Node>,
     object: ObjectRef,

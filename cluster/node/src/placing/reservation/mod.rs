@@ -1,8 +1,8 @@
 //! Reservations: resources that are set aside in bundles, for actors and tasks that start later.
 //!
 //! A bundle is an actor that only holds a demand, and for which the ledger of its node keeps an inner
-//! account. The keeper of a reservation places its bundles as a gang, places those again that are lost,
-//! and tells the homes of members where they are. They find the keeper by a cluster name.
+//! account. The keeper of a reservation places its bundles as a gang, places the bundles again that are
+//! lost, and tells the homes of members where they are. They find the keeper by a cluster name.
 //!
 //! Invariants:
 //! - **RSV-1** A reservation that has not been placed yet holds no bundle.
@@ -146,8 +146,8 @@ impl Node {
         found.unwrap_or_else(|_| Err(NameError::Unreachable(name_of(id))))
     }
 
-    /// Returns the reservations of the cluster whose nodes answer. One that another node has just
-    /// made can be missing for a moment.
+    /// Returns the reservations of the cluster whose nodes answer. A reservation that another node has
+    /// just made can be missing for a moment.
     pub async fn reservations(&self) -> Vec<ReservationStatus> {
         let keepers = self.group(GROUP).map(|group| group.members()).unwrap_or_default();
         let calls = keepers.iter().map(|keeper| keeper.call(KeeperMsg::Status).into_future());

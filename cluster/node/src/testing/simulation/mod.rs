@@ -66,7 +66,7 @@ pub struct FailedSeed {
     pub seed: u64,
     /// How many faults [`disturb`](SimulatedCluster::disturb) has drawn.
     pub faults_drawn: usize,
-    /// How many of them are left after those were taken out without which the test still fails.
+    /// How many of them are left after the faults were taken out without which the test still fails.
     pub faults_needed: usize,
     /// What has happened in the run with only those faults, up to the panic.
     pub timeline: String,

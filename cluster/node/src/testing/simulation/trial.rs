@@ -1,7 +1,7 @@
 //! Runs one seed in a process of its own.
 //!
 //! The test starts its own program again, and that runs the same test up to its simulation. So no run depends on
-//! what an earlier one has left in static variables, such as the counter from which tokio seeds its runtimes.
+//! what an earlier run has left in static variables, such as the counter from which tokio seeds its runtimes.
 
 use std::io::Read;
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};

@@ -44,7 +44,7 @@ struct OfNode {
     records: BTreeMap<u64, Arc<Record>>,
     /// It is another node, and has not listed all its entries yet.
     is_unknown: bool,
-    /// While it lists them, those that it has not mentioned so far.
+    /// While it lists its entries, the entries that it has not mentioned so far.
     stale: Option<BTreeSet<u64>>,
 }
 
@@ -119,7 +119,7 @@ impl Entries {
         }
     }
 
-    /// Drops the entries of other nodes than these, and expects those of the new ones.
+    /// Drops the entries of other nodes than these, and expects the entries of the new nodes.
     pub(super) fn keep_only(&mut self, me: NodeId, members: &BTreeSet<NodeId>) {
         let gone = self.nodes.extract_if(.., |node, _| *node != me && !members.contains(node));
         for record in Vec::from_iter(gone.flat_map(|(_, of)| of.records.into_values())) {

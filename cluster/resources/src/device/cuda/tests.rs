@@ -1,4 +1,5 @@
-//! What NVIDIA's libraries demand of those that use them, as the emulated ones enforce it.
+//! What NVIDIA's libraries demand of the programs that use them, as the emulated libraries enforce
+//! it.
 
 use cudarc::driver::sys::CUresult::{CUDA_ERROR_ILLEGAL_ADDRESS, CUDA_ERROR_OUT_OF_MEMORY};
 use emulated_gpus::{emulate, uuids};
@@ -23,7 +24,7 @@ fn kernels_are_compiled_from_their_sources() {
 fn errors_that_poison_a_context_lose_the_device() {
     assert!(STICKY.contains(&(CUDA_ERROR_ILLEGAL_ADDRESS as u32)));
     assert!(!STICKY.contains(&(CUDA_ERROR_OUT_OF_MEMORY as u32)));
-    // The last one has no name, and stays all the same.
+    // The last code has no name, and stays all the same.
     for code in STICKY.into_iter().chain([999]) {
         emulate(&[("ERROR_CODE", &code.to_string())], || assert_loses_the_device(code));
     }

@@ -55,7 +55,7 @@ class Datasink(Generic[Returned]):
 
     @property
     def min_rows_per_write(self) -> int | None:
-        """The least rows of a call of `write`, except for the last one."""
+        """The least rows of a call of `write`, except for the last call."""
         return None
 
 

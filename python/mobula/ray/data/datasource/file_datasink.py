@@ -42,7 +42,7 @@ class FilenameProvider:
 
 
 class _FileDatasink(Datasink[Any]):
-    """Its tasks return the paths of their files, each with the one that it is to have in the end."""
+    """Its tasks return the paths of their files, each with the path that it is to have in the end."""
 
     #: On a disk, the hidden folder in which the files are made.
     _drafts: str | None = None

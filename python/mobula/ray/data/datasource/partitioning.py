@@ -34,7 +34,10 @@ class Partitioning:
 
 
 class PathPartitionParser:
-    """Returns the values that the path of a file states. Raises `ValueError` if they are not those named."""
+    """Returns the values that the path of a file states.
+
+    Raises `ValueError` if they are not the values named.
+    """
 
     def __init__(self, partitioning: Partitioning) -> None:
         if PartitionStyle(partitioning.style) == PartitionStyle.DIRECTORY and not partitioning.field_names:

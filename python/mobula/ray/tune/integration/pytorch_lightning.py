@@ -29,7 +29,7 @@ _Callback: Any = type(
 class TuneReportCheckpointCallback(_Callback):  # type: ignore[misc]
     """Reports logged metrics, with a checkpoint that has the file `filename`.
 
-    `metrics` has names, or maps the names for Tune to the logged ones. By default, all are reported. `on`
+    `metrics` has names, or maps the names for Tune to the logged names. By default, all are reported. `on`
     names one or several hooks without their prefix `on_`.
     """
 

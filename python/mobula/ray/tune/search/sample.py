@@ -83,7 +83,7 @@ class _Number(Domain):
     is_log: bool = False
     q: Optional[float] = None
 
-    #: Libraries tell the kinds of domains apart by their classes and those of their samplers.
+    #: Libraries tell the kinds of domains apart by their classes and the classes of their samplers.
     _LogUniform: ClassVar[type[Sampler]]
 
     @property

@@ -44,7 +44,7 @@ const SETTLED_AFTER: Duration = Duration::from_secs(10);
 /// How long that may take. In a deploy, the wait includes faults that have not ended yet.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A kind of fault for [`SimulatedCluster::disturb`]. Those that last do so for up to 40 s, and mostly much less.
+/// A kind of fault for [`SimulatedCluster::disturb`]. Faults that last do so for up to 40 s, and mostly much less.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Disturbance {
@@ -71,7 +71,7 @@ pub enum Disturbance {
     /// A [visitor](NodeBuilder::visitor) joins, as the node of a script does, and is killed.
     DeadVisitor,
     /// A [late start](Self::LateStart) of the first node. With this kind, each node that is started gets all addresses
-    /// as its seeds, so the first one may begin a cluster of its own.
+    /// as its seeds, so the first node may begin a cluster of its own.
     LoneSeed,
 }
 
@@ -154,7 +154,7 @@ impl SimulatedCluster {
     }
 
     /// Starts a fault of your own about every five seconds for `time`, such as the outage of a mock. `fault` gets
-    /// the time for which it should last. Like all others, these faults overlap, and a failure keeps only those
+    /// the time for which it should last. Like all others, these faults overlap, and a failure keeps only the faults
     /// that it needs.
     pub async fn disturb_with(&self, time: Duration, fault: impl AsyncFn(Duration)) {
         let inflict = async |Fault { start, length, .. }| {
@@ -347,7 +347,7 @@ impl<'a> Storm<'a> {
         self.vacate(slot, node, vacancy);
     }
 
-    /// Ends `node` if it is still in its slot, unless it is the last one of the cluster.
+    /// Ends `node` if it is still in its slot, unless it is the last node of the cluster.
     fn vacate(&self, slot: &Slot, node: &Node, time: Duration) {
         if slot.holds(node) && self.cluster.nodes().len() > 1 {
             slot.node.take();
