@@ -32,6 +32,7 @@ pub enum HandMsg {
     },
     Myself(Reply<ActorRef<Self>>),
     Turned(Payload, Reply<Payload>),
+    Ignore(Payload, String, Option<Reply<()>>),
     Count {
         to: u32,
         items: StreamSender<u32>,
@@ -83,6 +84,7 @@ impl Actor for Hand {
             HandMsg::Turned(payload, reply) => {
                 reply.send(Payload(payload.0.iter().rev().copied().collect()));
             }
+            HandMsg::Ignore(..) => {}
             HandMsg::Count { to, mut items } => {
                 for n in 0..to {
                     items.send(n).await.map_err(|unsent| Fault::new(unsent.to_string()))?;
@@ -227,6 +229,26 @@ async fn references_replies_streams_and_payloads_go_in_and_out() {
         }
     };
     assert_eq!(ends, [Exit::Shutdown]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg(target_os = "linux")]
+async fn a_message_that_is_too_large_for_a_process_is_reported_and_frees_its_shared_memory() {
+    let node = Node::local();
+    let hand = node.spawn(Hand::spec(1).process_of(hands())).await.unwrap();
+    let too_large =
+        |reply| HandMsg::Ignore(Payload(vec![7; 100_000].into()), "x".repeat(17 << 20), reply);
+    let mut files = Vec::new();
+    for _ in 0..2 {
+        hand.cast(too_large(None)).unwrap();
+        let refused = hand.call(|reply| too_large(Some(reply))).timeout(PATIENCE).await;
+        assert!(matches!(refused, Err(CallError::Rejected(Why::TooLarge { .. }))), "{refused:?}");
+        let pid = hand.call(HandMsg::Pid).await.unwrap();
+        files.push(std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count());
+    }
+    let dead_letters = mobula::extension::engine(&node).dead_letters_count();
+    assert_eq!((files[1], dead_letters), (files[0], 4));
     node.stop().await;
 }
 

@@ -7,11 +7,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::demand::DeviceShare;
+use mobula_actors::id::ActorId;
 use mobula_actors::wire::{self, discarding};
-use mobula_actors::{Actor, ActorRef, Context, Exit, Fault, Kind, Protocol, Spec, Why, Wire};
+use mobula_actors::{
+    Actor, ActorRef, Context, DeadLetter, Exit, Fault, Kind, Protocol, Spec, Why, Wire,
+};
 use serde::{Deserialize, Serialize};
 
 use super::frames::{SAVE, START};
+use super::link::fits;
 use super::program::Program;
 use super::roster::Roster;
 use super::session::{Session, program_for, serve_store};
@@ -120,7 +124,7 @@ impl<M: Protocol, A: Wire> Actor for Process<M, A> {
         if !self.session.link.try_spend() {
             rest = self.session.wait_for_credit(rest).await;
         }
-        message.leave(self, rest);
+        message.leave(self, ctx.id(), rest);
         Ok(())
     }
 
@@ -179,26 +183,23 @@ struct Unsent<M>(Option<M>);
 
 impl<M: Protocol> Unsent<M> {
     /// Sends it, for the credit that was spent.
-    fn leave<A>(mut self, process: &Process<M, A>, rest: Option<Duration>) {
+    fn leave<A>(mut self, process: &Process<M, A>, actor: ActorId, rest: Option<Duration>) {
         let Some(message) = self.0.take() else { return };
         if rest.is_some_and(|rest| rest.is_zero()) {
             process.session.link.unspend();
             return discarding(|| Why::Expired, || drop(message));
         }
-        match wire::pass_on(&process.session.carrier, &message) {
+        let encoded = wire::pass_on(&process.session.carrier, &message);
+        match encoded.and_then(|outgoing| fits(&outgoing).map(|()| outgoing)) {
             Ok(outgoing) => process.session.link.message(0, rest, outgoing),
             Err(why) => {
-                warn_unsent(M::NAME, &why);
                 process.session.link.unspend();
-                let said = || Why::Incompatible("it cannot be sent to the actor's process".into());
-                discarding(said, || drop(message));
+                let letter = DeadLetter::new(actor, M::NAME, why.clone(), 1);
+                process.session.carrier.engine().report_dead_letter(letter);
+                wire::discarding_for(&why, || drop(message));
             }
         }
     }
-}
-
-fn warn_unsent(protocol: &str, why: &Why) {
-    tracing::warn!(target: "mobula::process", %why, protocol, "cannot send a message to the actor's process");
 }
 
 impl<M> Drop for Unsent<M> {

@@ -128,16 +128,9 @@ impl Link {
         Ok(())
     }
 
-    /// Sends a message for which credit was taken. If it is too large, its calls fail.
+    /// Sends a message that [`fits`], and for which credit was taken.
     pub(super) fn message(&self, to: u32, rest: Option<Duration>, mut message: Outgoing) {
         message.sent();
-        if let Err(why) = fits(&message) {
-            self.unspend();
-            for call in &message.calls {
-                self.fail(call.number, CallError::Rejected(why.clone()));
-            }
-            return;
-        }
         self.out.push(MESSAGE, addressed(to, rest), &message.head);
     }
 
@@ -230,7 +223,7 @@ pub(super) fn address(number: u64) -> (u32, Option<Instant>) {
     (number as u32, deadline)
 }
 
-fn fits(message: &Outgoing) -> Result<(), Why> {
+pub(super) fn fits(message: &Outgoing) -> Result<(), Why> {
     let (bytes, max) = (message.head.len() as u64, FRAME_BYTES_MAX as u64);
     if bytes > max { Err(Why::TooLarge { bytes, max }) } else { Ok(()) }
 }
