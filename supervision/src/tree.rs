@@ -313,12 +313,14 @@ impl Tree {
         }
     }
 
-    /// Removes a stopped child.
+    /// Removes a stopped child. In a durable tree, the call waits until the journal has that change.
     ///
     /// # Errors
     /// Returns [`TreeError::Running`], [`TreeError::Busy`] or [`TreeError::Unknown`].
     pub async fn delete(&self, id: &str) -> Result<(), TreeError> {
-        self.ask(|reply| Msg::Delete { id: id.into(), reply }).await?
+        self.ask(|reply| Msg::Delete { id: id.into(), reply }).await??;
+        self.directory.flush().await;
+        Ok(())
     }
 
     /// Stops the children in reverse order, then the supervisor, and waits until it has ended.

@@ -1,7 +1,12 @@
 //! Requests for children of a tree.
 
+use std::sync::Arc;
+
 use mobula_actors::SpawnError;
-use mobula_supervision::TreeError;
+use mobula_actors::carrier::BoxFuture;
+use mobula_supervision::{Replication, TreeError};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use crate::probe::{Begin, Bench, ProbeMsg, child, get, secs};
 
@@ -14,6 +19,33 @@ async fn a_terminated_temporary_child_is_not_kept() {
     assert!(tree.children().await.is_empty());
     assert!(tree.child::<ProbeMsg>("a").is_none());
     tree.spawn("a", bench.probe("a").temporary()).await.unwrap();
+    tree.stop(secs(60)).await;
+}
+
+/// A store that confirms one change for each permit.
+struct SlowStore(Arc<Semaphore>);
+
+impl Replication for SlowStore {
+    fn replicas(&self) -> usize {
+        1
+    }
+
+    fn flush(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async { self.0.acquire().await.unwrap().forget() })
+    }
+}
+
+// A durable tree would otherwise bring the child back after a crash.
+#[tokio::test(start_paused = true)]
+async fn a_deletion_returns_only_once_it_is_stored() {
+    let (bench, confirmations) = (Bench::new(), Arc::new(Semaphore::new(1)));
+    let tree = bench.supervise(bench.spec().child("a", bench.probe("a"))).await.unwrap();
+    tree.replicate_with(SlowStore(confirmations.clone()));
+    tree.terminate("a").await.unwrap();
+    let mut deletion = Box::pin(tree.delete("a"));
+    assert!(timeout(secs(60), &mut deletion).await.is_err());
+    confirmations.add_permits(1);
+    deletion.await.unwrap();
     tree.stop(secs(60)).await;
 }
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use mobula_decisions::gossip::Record;
+use mobula_actors::demand::amounts::PARTS_PREFIX;
+use mobula_decisions::gossip::{CounterRecord, LABELS_MAX, Record};
 use mobula_decisions::sim::World;
 
 use crate::support::{first_seed, seconds, settled, with_seed};
@@ -27,6 +28,26 @@ fn changed_record_is_everywhere_within_a_few_rounds() {
         println!("50 nodes: record everywhere after {:?}", world.now().since(at));
         // Push-pull with fan-out 3: 99 % after 2 rounds of 300 ms, all after a few more.
         assert!(world.now().since(at) <= Duration::from_millis(1_500));
+    });
+}
+
+// A profile has 255 versions. A running node only adds labels and drains, and its load must use up none.
+#[test]
+fn a_profile_follows_every_change_in_the_life_of_a_node() {
+    with_seed("a_profile_follows_every_change_in_the_life_of_a_node", first_seed(), |seed| {
+        let (mut world, mut labels) = (settled(seed, 2), Vec::new());
+        for label in 1..=LABELS_MAX {
+            labels.push(label.to_string());
+            let draining = label == LABELS_MAX;
+            for free in 0..20 {
+                let name = format!("{PARTS_PREFIX}{free}");
+                let counters = vec![CounterRecord { name, total: 0, free }];
+                let record = Record { labels: labels.clone(), draining, ..Record::default() };
+                world.offer(0, Record { counters, cpu_milli_free: free, ..record });
+            }
+            let (profile, drains) = world.gossip(0).unwrap().profile(0).unwrap();
+            assert_eq!((&profile.labels, drains), (&labels, draining));
+        }
     });
 }
 
