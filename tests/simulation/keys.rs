@@ -12,6 +12,7 @@ use mobula::testing::{PATIENCE, Program, SimulatedCluster, Simulation, eventuall
 use tokio::time::{Instant, sleep};
 
 use crate::add_nodes;
+use crate::methods::{lines_with, listen};
 
 const KEYS: usize = 12;
 const SECOND: Duration = Duration::from_secs(1);
@@ -91,6 +92,10 @@ impl Lot {
         self.is_closed = true;
     }
 
+    pub fn enter(&self, ctx: &mut Context<Self>) -> Result<(), Fault> {
+        Ok(Node::of(ctx)?.group("lots")?.join(&ctx.me())?)
+    }
+
     pub fn rest(&self, ctx: &mut Context<Self>) {
         ctx.me().stop();
     }
@@ -146,6 +151,24 @@ fn a_key_starts_again_after_a_crash_but_not_after_it_has_put_itself_to_sleep() {
         sleep(2 * SECOND).await;
         assert_eq!((STARTS.get(), running(&node)), (2, 0));
         assert_eq!(lot.bids().await, Ok(1));
+    });
+}
+
+#[test]
+fn keys_that_move_are_reported_once_and_only_if_they_are_in_a_group() {
+    simulate(1, async |cluster, first| {
+        let (_listening, mut warnings) = listen();
+        for lot in lots(&first, "member") {
+            lot.bid().await.unwrap();
+        }
+        let second = cluster.replace(&first, &program()).await;
+        assert_eq!(lines_with("sent to its groups", &mut warnings), [""; 0]);
+
+        for lot in lots(&second, "member") {
+            lot.enter().await.unwrap().unwrap();
+        }
+        cluster.replace(&second, &program()).await;
+        assert_eq!(lines_with("sent to its groups", &mut warnings).len(), 1);
     });
 }
 
@@ -274,6 +297,69 @@ fn a_key_that_cannot_start_tries_ever_more_rarely_but_calls_do_not_lengthen_its_
         assert_eq!(STARTS.get(), 5);
         FAILING_STARTS.set(0);
         eventually(async || running(&second) == 1).await;
+    });
+}
+
+#[test]
+#[cfg(feature = "durable")]
+fn an_erased_key_that_its_subscription_starts_again_is_reported() {
+    use mobula::durable::{Durable, UnreliableJournal};
+    use mobula::keyed::KeyedOptions;
+
+    #[derive(Serialize, Deserialize)]
+    struct Reader(u32);
+
+    #[mobula::actor(kind = "test.keys.reader")]
+    impl Reader {
+        fn new(_key: String) -> Self {
+            Self(0)
+        }
+
+        #[on_start]
+        async fn subscribe(&mut self, ctx: &mut Context<Self>) -> Result<(), Fault> {
+            Topic::of(ctx, "news")?.subscribe_with(ctx, ReaderMsg::OnNews).await?;
+            Ok(())
+        }
+
+        #[subscriber]
+        fn on_news(&mut self, pages: u32) {
+            self.0 += pages;
+        }
+
+        pub fn pages(&self) -> u32 {
+            self.0
+        }
+
+        pub fn quit(&self, ctx: &mut Context<Self>) {
+            ctx.stop();
+        }
+    }
+
+    Simulation::new().seeds(0..1).repeat_first(0).run(async |cluster| {
+        let (_listening, mut warnings) = listen();
+        let database = UnreliableJournal::new().await.unwrap();
+        let (journal, options) = (database.journal(), KeyedOptions::new().journal(true));
+        let program = Program::new(move |node| {
+            node.durable(Durable::new(journal.clone()))
+                .host_keyed_with::<Reader>(options.idle(SECOND))
+        });
+        let node = cluster.add(&program).await;
+        let (anna, news) = (node.keyed::<Reader>("anna"), node.topic::<u32>("news").unwrap());
+        // Neither a new key, nor a deleted one, nor one that has slept is reported.
+        anna.quit().timeout(PATIENCE).await.unwrap();
+        sleep(5 * SECOND).await;
+        assert_eq!(anna.pages().await, Ok(0));
+        for (is_erased, pages) in [(false, 3), (true, 3), (false, 6)] {
+            sleep(5 * SECOND).await;
+            if is_erased {
+                let erased = database.journal().erase("keyed:test.keys.reader", "anna").await;
+                assert_eq!(erased, Ok(true));
+            }
+            news.publish(3).await.unwrap();
+            sleep(SECOND / 2).await;
+            assert_eq!(anna.pages().await, Ok(pages));
+            assert_eq!(lines_with("erased", &mut warnings).len(), usize::from(is_erased));
+        }
     });
 }
 

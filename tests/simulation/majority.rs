@@ -11,6 +11,7 @@ use mobula::testing::{PATIENCE, Program, SimulatedCluster, Simulation, eventuall
 use tokio::time::sleep;
 
 use crate::add_nodes;
+use crate::methods::{lines_with, listen};
 
 const KEYS: u64 = 24;
 const WAIT: KeyedOptions = KeyedOptions::new().on_partition(OnPartition::Wait);
@@ -222,6 +223,33 @@ fn hosts_without_a_majority_are_not_ready_and_keep_every_key_through_a_deploy() 
         for key in 0..KEYS {
             assert_eq!(new.keyed::<Account>(key.to_string()).add(0).await, Ok(100 + key));
         }
+    });
+}
+
+/// KU-4.
+#[test]
+fn the_sends_that_a_minority_has_kept_are_dead_letters_when_it_steps_down() {
+    simulate(async |cluster| {
+        let (_listening, mut warnings) = listen();
+        let program = Program::new(|node| node.host_keyed_with::<Account>(WAIT));
+        let hosts = add_nodes(cluster, 3, &program).await;
+        eventually(async || hosts.iter().all(Node::is_ready)).await;
+        let outage = cluster.silence(&hosts[..1]);
+        eventually(async || hosts.iter().map(|it| count(it).0).eq([1, 2, 2])).await;
+        eventually(async || !hosts[0].is_ready()).await;
+        for key in 0..KEYS {
+            hosts[0].keyed::<Account>(key.to_string()).add(1).send().await.unwrap();
+        }
+        sleep(Duration::from_secs(5)).await;
+        let engine = mobula::extension::engine(&hosts[0]);
+        assert_eq!(engine.dead_letters_count(), 0);
+
+        drop(outage);
+        mobula::extension::fenced(&hosts[0]).await;
+        // A node that rejoins restarts its program after 250 ms.
+        sleep(Duration::from_millis(200)).await;
+        assert_eq!(engine.dead_letters_count(), KEYS);
+        assert_eq!(lines_with("dead letter", &mut warnings).len(), 1);
     });
 }
 

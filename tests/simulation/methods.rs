@@ -4,7 +4,8 @@ use std::error::Error;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use mobula::actors::DeviceLost;
+use mobula::actors::wire::stored;
+use mobula::actors::{DeviceLost, Engine};
 use mobula::prelude::*;
 use mobula::testing::{PATIENCE, Program, SimulatedCluster, Simulation, eventually};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -96,13 +97,49 @@ impl Votes {
 }
 
 /// A simulation runs all its nodes on the thread of the test.
-fn listen() -> (DefaultGuard, UnboundedReceiver<String>) {
+pub fn listen() -> (DefaultGuard, UnboundedReceiver<String>) {
     let (sender, warnings) = unbounded_channel();
     (tracing::subscriber::set_default(Warnings(sender)), warnings)
 }
 
-fn lines_with(part: &str, warnings: &mut UnboundedReceiver<String>) -> Vec<String> {
+pub fn lines_with(part: &str, warnings: &mut UnboundedReceiver<String>) -> Vec<String> {
     std::iter::from_fn(|| warnings.try_recv().ok()).filter(|line| line.contains(part)).collect()
+}
+
+/// Serde hides the name of the new field, so the value cannot be refused.
+#[tokio::test]
+async fn a_field_that_a_flattened_struct_ignores_is_reported_once() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Flat<T> {
+        #[serde(flatten)]
+        inner: T,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        remark: Option<String>,
+        tip: u32,
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct New {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        comment: Option<String>,
+        #[serde(skip_serializing)]
+        tip: u32,
+    }
+
+    let (_listening, mut warnings) = listen();
+    let engine = Engine::new(1, tokio::runtime::Handle::current());
+    for (remark, reports) in [(None, 0), (Some("fine"), 1), (Some("good"), 0)] {
+        let old = Flat { inner: Old { remark: remark.map(String::from), tip: 3 } };
+        let written = stored::write_value(&engine, &old, Vec::new()).unwrap();
+        let new = Flat { inner: New { comment: None, tip: 3 } };
+        assert_eq!(stored::read_value(&engine, &written), Ok(new));
+        let lines = lines_with("is ignored", &mut warnings);
+        assert!(lines.iter().all(|line| line.contains("`remark`")), "{lines:?}");
+        assert_eq!(lines.len(), reports, "{remark:?}");
+    }
 }
 
 #[test]

@@ -17,7 +17,7 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Once, Weak};
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::spawner::{IntoSeed, Local, Order, Request, Site, start_here};
@@ -44,6 +44,8 @@ pub(crate) struct Runner<A: Kind> {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) options: KeyedOptions,
     pub(crate) shards: Weak<Shards<A>>,
+    /// The warning that a member of a group has moved.
+    pub(crate) group_gap: Once,
 }
 
 /// One run of the actor of a key.
@@ -397,6 +399,14 @@ impl<A: Kind> KeyRun<'_, A> {
     /// Waits until the last checkpoint of the ended run is safe. Returns whether another run follows here.
     async fn finish(&self) -> bool {
         let groups = self.groups();
+        // No node sees what is sent while the group lists neither this run nor the next one.
+        if !groups.is_empty() && self.inbox.is_leaving() {
+            self.runner.group_gap.call_once(|| tracing::warn!(
+                target: "mobula::keyed", kind = A::NAME, key = self.keeper.key, ?groups,
+                "a keyed actor moves, and misses what is sent to its groups meanwhile (reported once): \
+                 use a topic if it needs every message"
+            ));
+        }
         loop {
             if !self.inbox.is_evicted()
                 && (self.control.backlog() > 0 || self.inbox.has_backlog())

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
@@ -207,7 +207,7 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
             replicas: replicas.clone(),
             directory: Directory::of(&node, self.activations.label()),
             activations: self.activations.clone(),
-            denial: std::sync::Once::new(),
+            denial: Once::new(),
             introduced: false.into(),
             hurries: false.into(),
             majority: Majority::new(self.options.on_partition),
@@ -227,7 +227,13 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
         // The compiler has warned of this. Such an actor would forget everything in its sleep.
         let options =
             if A::lacks_deserialize() { self.options.idle(Duration::MAX) } else { self.options };
-        let runner = Runner::<A> { engine, replicas, options, shards: Arc::downgrade(&shards) };
+        let runner = Runner::<A> {
+            engine,
+            replicas,
+            options,
+            shards: Arc::downgrade(&shards),
+            group_gap: Once::new(),
+        };
         self.activations.start(Some(&node), Arc::new(runner))?;
         let shards = self.shards.get_or_init(|| shards);
         shards.run(shards.clone().get_introduced());

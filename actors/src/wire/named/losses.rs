@@ -4,7 +4,8 @@
 //! see what they ignore. A difference alone proves no loss, since a type may convert what it reads. So the type is
 //! asked: a field is lost if spoiling it has no effect, and it was renamed if the type takes it under a new name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 
 use super::edits::renamed;
 use super::tree::{Entry, Tree};
@@ -148,6 +149,11 @@ impl<'a> Comparison<'a> {
             }
             _ => {
                 let are_used = self.examine(old, new, gone, added)?;
+                if new.is_map && !are_used {
+                    gone.iter()
+                        .filter(|(_, entry)| has_value(entry))
+                        .for_each(|(name, entry)| self.warn_if_ignored(name, entry));
+                }
                 self.passed.entry(difference).or_default().insert(at, are_used);
                 Ok(are_used)
             }
@@ -180,6 +186,23 @@ impl<'a> Comparison<'a> {
                 Err(renames::refusal(name, added[0].0))
             }
             _ => Ok(lost.is_empty()),
+        }
+    }
+
+    /// A flattened struct is written as a map, which does not name the fields that `skip_serializing_if` leaves
+    /// out. So a field that was renamed to such a field looks like a removed one, and cannot be refused.
+    fn warn_if_ignored(&self, name: &str, entry: &Entry<'_>) {
+        static EXAMINED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+        let mut examined = EXAMINED.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_new = examined.len() < EXAMINED_MAX && examined.insert(shown(name));
+        drop(examined);
+        if is_new && !self.uses(name, entry) {
+            let name = shown(name);
+            tracing::warn!(
+                target: "mobula::actors",
+                "the field `{name}` of a flattened struct is ignored by its reader (reported once): if the \
+                 field was renamed, its value is lost, so add `#[serde(alias = \"{name}\")]`"
+            );
         }
     }
 

@@ -155,6 +155,14 @@ impl<'a, A: Kind> Hold<'a, A> {
         let in_memory = keeper.replica().entries.get(&keeper.key).cloned();
         let in_memory = in_memory.filter(|entry| !entry.is_void());
         let (has_to_move, is_new) = (in_memory.is_some(), record.is_none());
+        // The journal keeps a record of each key that has subscribed.
+        if is_new && !has_to_move && shards.is_subscribed(&keeper.key) {
+            tracing::warn!(
+                target: "mobula::keyed", kind = A::NAME, key = keeper.key,
+                "a key was erased from the journal, but its subscriptions remain and start it again: \
+                 end them with `mobula::keyed::delete`"
+            );
+        }
         let entry = match (record, in_memory) {
             (Some(record), in_memory) => hold.entry_of(record, in_memory.as_ref()),
             (None, in_memory) => in_memory.unwrap_or_default(),
