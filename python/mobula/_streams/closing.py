@@ -198,6 +198,11 @@ class Closing(Spanned):
         parts, origin, place = self._parts, part[1], len(self._parts)
         source = origin.source
         alike = [index for index, it in enumerate(parts) if it[1].source == source] if origin.revision else []
+        if origin.revision and not any(
+            origin.replaces(parts[index][1]) or origin.call == parts[index][1].call for index in alike
+        ):
+            missed_until = _later(self._missed_until, current.missed_until)
+            current.is_unmatched |= missed_until is None or missed_until < origin.start
         for index in reversed(alike):
             if origin.replaces(parts[index][1]):
                 # The earlier result of a session has another time, which may be in another window.

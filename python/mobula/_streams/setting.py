@@ -61,6 +61,8 @@ class Setting:
         self.origin: Origin | None = None
         #: Whether that is a revision, and whether the handler or one of its windows has asked.
         self.is_revision = self.has_seen_revision = False
+        #: Whether a field has got that revision without its earlier result.
+        self.is_unmatched = False
         #: The windows of the key before this time are lost, because it was forgotten or a timer has failed.
         self.lost_until: int | None = None
         #: The `Tumbling` windows that have begun by this time were open when the key was forgotten.

@@ -106,6 +106,8 @@ class Round:
         #: They have the names that `features/streams/src/steps/doubts.rs` gives them.
         self.doubts: Counter[str] = Counter(shared_object=stage.codec.shared_objects)
         stage.codec.shared_objects = 0
+        #: The start of each revised window whose earlier result a field has not had.
+        self.unmatched: list[int] = []
 
     def handle_all(self, keys: list[str], times: list[int]) -> None:
         stage, ctx, overdue = self.stage, self.ctx, self.overdue
@@ -154,6 +156,7 @@ class Round:
             "keys": len(stage.entries),
             "due": stage.due(),
             "doubts": dict(self.doubts),
+            "unmatched": self.unmatched,
         }
         return [*ctx._outputs, encode_plain(report)]
 
@@ -199,9 +202,11 @@ class Round:
             return False
         current.origin = origin and Origin(**origin)
         current.is_revision = bool(origin and origin["revision"])
-        current.has_seen_revision = current.has_seen_lateness = False
+        current.has_seen_revision = current.has_seen_lateness = current.is_unmatched = False
         if has_succeeded := self._call(entry, now, (self.events.lines[index], event)):
             doubts["unseen_revision"] += current.is_revision and not current.has_seen_revision
+            if current.is_unmatched and origin:
+                self.unmatched.append(origin["start"])
             is_out_of_order = is_overtaken and ctx.time < now and origin is None
             doubts["out_of_order"] += is_out_of_order and ctx._has_emitted() and not current.has_seen_lateness
         current.origin, current.is_revision = None, False

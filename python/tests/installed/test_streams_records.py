@@ -207,6 +207,20 @@ class Time(StreamCase):
         self.assertRegex(dropped, r"^sales has a revision that a `filter` .* \(2 times\)$")
         self.assertRegex(stray, r"^rollup has got a revision under another key .* \(once\)$")
 
+    def test_a_revision_that_changes_its_key_is_counted_after_a_restart(self):
+        source = self.source([{"t": 1, "amount": 9}, {"t": 11, "amount": 1}, {"t": 120, "amount": 0}])
+        sales = source.follow().time("t").disorder(0).idle_after(float("inf")).by(lambda _: "", Blind)
+        rolled = sales.map(lambda it: [it["sum"]]).by(lambda it: int(it[0]), RollUp).lateness(3_600)
+        with self.start(rolled):
+            eventually(lambda: written(self.folder / "out"))
+        # Only the second sale changes the sum, which is the key.
+        self.source([{"t": 2, "amount": 0}, {"t": 12, "amount": 1}, {"t": 121, "amount": 0}])
+        with self.start(rolled) as stream:
+            eventually(lambda: len(written(self.folder / "out")) == 4)
+            eventually(lambda: stream.status().warnings)
+            [unmatched] = stream.status().warnings
+        self.assertRegex(unmatched, r"^rollup has got a revision of an old window .* \(once\)$")
+
     def test_a_timer_without_a_window_that_may_fire_again_is_counted_unless_it_asks(self):
         @dataclass
         class ByHand:

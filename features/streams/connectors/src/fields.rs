@@ -24,6 +24,13 @@ pub fn fields(object: &str) -> serde_json::Result<Fields<'_>> {
     parser.end().map(|()| fields)
 }
 
+/// Whether this is an object in JSON whose field of this name is `null`.
+#[must_use]
+pub fn has_null(json: &[u8], name: &str) -> bool {
+    let fields = str::from_utf8(json).ok().and_then(|json| fields(json).ok());
+    fields.is_some_and(|fields| fields.iter().any(|it| it.0 == name && it.1 == "null"))
+}
+
 struct Collector;
 
 impl<'a> Visitor<'a> for Collector {

@@ -77,6 +77,11 @@ pub trait Input: Send + Sync + 'static {
         Box::pin(async { Ok(None) })
     }
 
+    /// Whether two answers of [`identify`](Self::identify) come from different clusters. By default they do not.
+    fn has_moved(&self, _earlier: &str, _present: &str) -> bool {
+        false
+    }
+
     /// Returns after how long without a reader it drops records unnoticed, as compaction does with tombstones.
     fn outage_max(&self) -> Option<Duration> {
         None

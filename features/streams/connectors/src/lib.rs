@@ -23,7 +23,7 @@ mod sort;
 mod tables;
 mod time;
 
-pub use fields::{Fields, fields};
+pub use fields::{Fields, fields, has_null};
 pub use files::{FileOutput, LinesInput};
 pub use input::{
     Fetched, Input, Locator, Position, Reader, Record, Rest, SPELLED, replaced, why_replaced,

@@ -6,15 +6,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mobula_actors::{Fault, Wire};
-use mobula_connectors::{Output, check_size, fields};
+use mobula_connectors::{Output, check_size, has_null};
+use rmpv::Value;
+use rmpv::decode::read_value;
 
 use crate::batch::{Batch, Event, Events, Place, Stamp, typed_mut};
 use crate::destination::{Destination, Encoded, Receiver};
 use crate::error::{TryAgain, Work, catch_panic};
 use crate::graph::Graph;
 use crate::steps::scope::SKIPPED_NULL_KEY;
-use crate::steps::{Doubt, Scope, Step};
+use crate::steps::{Doubt, Remark, Scope, Step};
 use crate::time::Millis;
+
+/// So many results with `null` are searched for NaN in each batch. Most nulls are `None`.
+const SEARCHED_MAX: usize = 8;
+const LOST_NUMBER: &str = "has got `null` in place of NaN or an infinity, which JSON lacks: replace such numbers in a `map`, with `None` if this is right";
 
 type Encode<T> = Box<dyn Fn(&T, &mut Vec<u8>) -> Result<(), Fault> + Send + Sync>;
 type Key<T> = Box<dyn Fn(&T) -> String + Send + Sync>;
@@ -26,7 +32,8 @@ type Key<T> = Box<dyn Fn(&T) -> String + Send + Sync>;
 #[must_use]
 pub struct Sink<T> {
     destination: Destination,
-    pub(crate) encode: Encode<T>,
+    /// `None` stands for JSON.
+    pub(crate) encode: Option<Encode<T>>,
     key: Option<Key<T>>,
     pub(crate) mistakes: Vec<String>,
 }
@@ -50,8 +57,7 @@ impl<T: Wire> Sink<T> {
                 self.destination.name()
             ));
         }
-        self.encode =
-            Box::new(move |event, bytes| encode(event).map(|encoded| bytes.extend(encoded)));
+        self.encode = Some(Box::new(move |event, bytes| encode(event).map(|it| bytes.extend(it))));
         self
     }
 
@@ -74,8 +80,7 @@ impl<T: Wire> Sink<T> {
     }
 
     pub(super) fn to(destination: Destination) -> Self {
-        let encode = |event: &T, bytes: &mut Vec<u8>| Ok(serde_json::to_writer(bytes, event)?);
-        Self { destination, encode: Box::new(encode), key: None, mistakes: Vec::new() }
+        Self { destination, encode: None, key: None, mistakes: Vec::new() }
     }
 
     /// Adds the sink to a graph, and returns the step that gives it the events from a time on.
@@ -131,7 +136,7 @@ struct Write<T> {
     sink: usize,
     from: Millis,
     only_appends: bool,
-    encode: Encode<T>,
+    encode: Option<Encode<T>>,
     key: Option<Key<T>>,
 }
 
@@ -173,7 +178,7 @@ impl<T: Wire> Write<T> {
             watch.enter(&event.stamp);
             let start = buffer.len();
             match catch_panic(|| self.append(event, &key_columns, &mut buffer)).flatten() {
-                Ok(end) => written.push((&event.stamp, end..buffer.len(), start..end)),
+                Ok(end) => written.push((event, end..buffer.len(), start..end)),
                 Err(why) => match TryAgain::reason_in(&why) {
                     Some(reason) => return Err((event.stamp.clone(), reason.to_owned())),
                     None => {
@@ -183,9 +188,16 @@ impl<T: Wire> Write<T> {
             }
         }
         scope.doubt(&self.name, Doubt::WithheldRevision, withheld);
+        let says_null = |json: &[u8]| str::from_utf8(json).is_ok_and(|it| it.contains("null"));
+        if self.encode.is_none() && says_null(&buffer) {
+            let suspects = written.iter().filter(|(.., place)| says_null(&buffer[place.clone()]));
+            if suspects.take(SEARCHED_MAX).any(|(event, ..)| loses_a_number(&event.value)) {
+                (scope.tell)(Remark::Warns(format!("{} {LOST_NUMBER}", self.name)));
+            }
+        }
         let buffer = Bytes::from(buffer);
-        let results = written.into_iter().map(|(stamp, key, place)| Event {
-            stamp: stamp.clone(),
+        let results = written.into_iter().map(|(event, key, place)| Event {
+            stamp: event.stamp.clone(),
             value: Encoded(self.key.is_some().then(|| buffer.slice(key)), buffer.slice(place)),
         });
         scope.outputs[self.sink] = Some(Box::new(results.collect::<Events<_>>()));
@@ -200,7 +212,11 @@ impl<T: Wire> Write<T> {
         buffer: &mut Vec<u8>,
     ) -> Result<usize, String> {
         let start = buffer.len();
-        (self.encode)(&event.value, buffer).map_err(|fault| fault.to_string())?;
+        let encoded = match &self.encode {
+            Some(encode) => encode(&event.value, buffer),
+            None => serde_json::to_writer(&mut *buffer, &event.value).map_err(Fault::from),
+        };
+        encoded.map_err(|fault| fault.to_string())?;
         // A record that was set aside is larger as text, and must not be set aside again.
         if self.from != Millis::MIN {
             check_size(&buffer[start..])?;
@@ -214,7 +230,17 @@ impl<T: Wire> Write<T> {
     }
 }
 
-fn has_null(json: &[u8], name: &str) -> bool {
-    let fields = str::from_utf8(json).ok().and_then(|json| fields(json).ok());
-    fields.is_some_and(|fields| fields.iter().any(|it| it.0 == name && it.1 == "null"))
+/// Whether an event has NaN or an infinity. This encodes it again as MessagePack, which keeps them.
+fn loses_a_number(event: &impl Wire) -> bool {
+    let mut serializer = rmp_serde::Serializer::new(Vec::new()).with_human_readable();
+    catch_panic(|| event.serialize(&mut serializer).is_ok()) == Ok(true)
+        && read_value(&mut &serializer.get_ref()[..]).is_ok_and(|it| has_non_finite(&it))
+}
+
+fn has_non_finite(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(has_non_finite),
+        Value::Map(fields) => fields.iter().any(|(_, value)| has_non_finite(value)),
+        value => value.as_f64().is_some_and(|number| !number.is_finite()),
+    }
 }

@@ -138,7 +138,8 @@ impl OutputSpec {
             Self::Postgres(url, table) => {
                 let mut sink = Sink::postgres(url, table);
                 // Only this sink tells bytes from text, so only it gets their marks.
-                sink.encode = Box::new(|event, bytes| content(event).map(|it| bytes.extend(it)));
+                sink.encode =
+                    Some(Box::new(|event, bytes| content(event).map(|it| bytes.extend(it))));
                 return sink;
             }
             Self::Call(number) => {
@@ -148,7 +149,7 @@ impl OutputSpec {
                 return Sink::call(move |effects| receiver.clone().deliver(effects));
             }
         };
-        sink.encode = Box::new(append_without_marks);
+        sink.encode = Some(Box::new(append_without_marks));
         sink
     }
 }

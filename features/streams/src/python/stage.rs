@@ -83,6 +83,9 @@ struct Handled {
     keys: u64,
     due: Option<Millis>,
     doubts: BTreeMap<Doubt, u64>,
+    /// The start of each revised window whose earlier result a field has not had.
+    #[serde(default)]
+    unmatched: Vec<Millis>,
 }
 
 impl Keyed for Class {
@@ -295,6 +298,8 @@ impl Actors {
         let (name, unknown) = (&self.name, || malformed("it names no event"));
         self.ahead = Some((handled.keys, handled.due));
         handled.doubts.into_iter().for_each(|(doubt, count)| name.doubt(doubt, count, scope));
+        let unmatched = handled.unmatched.iter().filter(|it| **it < scope.passages.known_from);
+        name.doubt(Doubt::UnmatchedRevision, unmatched.count() as u64, scope);
         // A timer stands among the causes as an event without a text.
         let (count, mut causes) = (events.len(), Vec::from(events));
         scope.tallies.timers += handled.timers.len() as u64;

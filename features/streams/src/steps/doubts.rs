@@ -27,6 +27,7 @@ pub(crate) enum Doubt {
     FailedTimer,
     FailedResult,
     Unranked,
+    UnmatchedRevision,
 }
 
 impl Doubt {
@@ -68,6 +69,9 @@ impl Doubt {
             }
             Self::StrayRevision => {
                 "has got a revision under another key than its earlier result, which that key therefore keeps: take the key from fields that a revision does not change"
+            }
+            Self::UnmatchedRevision => {
+                "has got a revision of an old window without its earlier result, so if the revision has changed its key, both keys count it: take the key from fields that a revision does not change"
             }
             Self::WithheldRevision => {
                 "only appends, so revised windows were left out of it, and it lacks their late events: raise `disorder`, or if its readers keep the last result of each window, state `lateness` or look at `ctx.revision`"

@@ -31,7 +31,7 @@ pub(crate) struct Passages {
     by_source: HashMap<(u64, u64), SmallVec<[(Range<Millis>, u64); 1]>>,
     count: usize,
     /// Results of windows that begin before this time may be missing.
-    known_from: Millis,
+    pub(crate) known_from: Millis,
 }
 
 impl Step for Sieve {

@@ -87,7 +87,17 @@ impl<V: Merge> Panes<V> {
         let end = pane.end;
         match setting.origin {
             None => pane.value.merge(&value),
-            Some(origin) => content.add_part(shape, (time, origin, value), &setting),
+            Some(origin) => {
+                let is_related =
+                    |other: &Origin| origin.replaces(other) || origin.call == other.call;
+                if origin.revision > 0
+                    && self.missed_until.max(setting.missed_until) < Some(origin.start)
+                    && !content.parts.iter().any(|(_, other, _)| is_related(other))
+                {
+                    Findings::note(|findings| findings.unmatched = Some(origin.start));
+                }
+                content.add_part(shape, (time, origin, value), &setting)
+            }
         }
         end
     }

@@ -87,6 +87,8 @@ pub(crate) struct Findings {
     pub(crate) withheld: u64,
     /// Whether a revision has moved a result within a `Session`, which cannot shrink or split for that.
     pub(crate) has_moved_in_session: bool,
+    /// The start of the window that the event revises, if a field has not had its earlier result.
+    pub(crate) unmatched: Option<Millis>,
     /// The ends of the windows that have left the event out only because the stage sends its windows once.
     pub(crate) final_ends: Vec<Millis>,
     /// Whether the handler or one of its windows knows that the event may be a revision.

@@ -145,6 +145,22 @@ async fn a_subject_selects_messages_and_only_other_gaps_have_a_warning() {
 }
 
 #[tokio::test]
+async fn with_a_subject_a_deleted_message_has_a_warning_if_it_was_not_passed_yet() {
+    let Some(server) = Server::start().await else { return };
+    for subject in ["shop.paid", "shop.paid", "shop.paid", "shop.sent", "shop.paid"] {
+        server.send(subject, [subject]).await;
+    }
+    server.context.get_stream("SHOP").await.unwrap().delete_message(2).await.unwrap();
+    let input = server.input("SHOP", &[("subject", "shop.paid")]);
+    for (position, is_warned) in [(None, false), (Some("2"), true), (Some("3"), false)] {
+        let mut reader = open(&input, position).await;
+        read(&mut *reader, 0, 2).await;
+        let warnings = reader.take_warnings().concat();
+        assert_eq!(warnings.contains("if they had its subject"), is_warned, "{position:?}");
+    }
+}
+
+#[tokio::test]
 async fn expired_messages_and_a_replaced_stream_are_passed_only_on_request() {
     let Some(server) = Server::start().await else { return };
     server.send("shop.paid", ["a", "b", "c", "d"]).await;

@@ -100,5 +100,8 @@ async fn a_topic_that_was_created_anew_is_told_from_one_that_has_grown_or_expire
         let refusal = new.input().identify(Some(&identity)).await.unwrap_err();
         assert!(refusal.to_string().contains("created anew"), "{refusal}");
         assert_eq!(new.input().identify(Some(&elsewhere)).await.is_ok(), is_copy);
+        let present = new.input().identify(None).await.unwrap().unwrap();
+        assert!(new.input().has_moved(&elsewhere, &present));
+        assert!(!new.input().has_moved(&identity, &present));
     }
 }

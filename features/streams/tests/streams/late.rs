@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::memory::{MemoryTable, Topic};
 use crate::support::{
-    NAME, Sale, Total, finish, journal, run, sales, start, start_on, status_when,
+    NAME, Sale, Total, advance, finish, journal, run, sales, start, start_on, status_when,
 };
 
 /// The key, the start and the end of a window, and the sum in it.
@@ -342,6 +342,27 @@ async fn revisions_that_miss_their_earlier_results_are_counted() {
     let [dropped, stray, _] = &warnings[..] else { panic!("{warnings:?}") };
     assert_warning(dropped, "till has a revision that a `filter`", "(2 times)");
     assert_warning(stray, "total has got a revision under another key", "(once)");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revision_that_changes_its_key_is_counted_after_a_restart() {
+    for (amount, is_warned) in [(0, false), (1, true)] {
+        let (topic, folder) = (Topic::new(1), tempfile::tempdir().unwrap());
+        let rolled = || {
+            let sums = keyed::<Till<0>>(&topic).map(|it| (it.1, it.0, it.3));
+            sums.by::<Large>(|it| it.2.to_string()).lateness(Duration::from_secs(1))
+        };
+        topic.push(0, [(1, "a", 9), (60, "b", 0)]);
+        advance(folder.path(), rolled(), 2).await;
+        topic.push(0, [(5, "a", amount)]);
+        topic.close();
+        let warnings = finish(folder.path(), rolled()).await.warnings.concat();
+        assert_eq!(
+            warnings.contains("large has got a revision of an old window"),
+            is_warned,
+            "{warnings}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

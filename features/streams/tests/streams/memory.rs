@@ -31,6 +31,8 @@ pub(crate) struct Log {
     pub(crate) delays_opening: bool,
     pub(crate) openings: usize,
     pub(crate) outage_max: Option<std::time::Duration>,
+    /// It serves as the identity.
+    pub(crate) cluster: Option<&'static str>,
 }
 
 impl Topic {
@@ -75,6 +77,14 @@ impl Input for Topic {
 
     fn outage_max(&self) -> Option<std::time::Duration> {
         self.0.lock().outage_max
+    }
+
+    fn identify<'a>(&'a self, _: Option<&'a str>) -> Outcome<'a, Option<String>> {
+        Box::pin(ready(Ok(self.0.lock().cluster.map(String::from))))
+    }
+
+    fn has_moved(&self, earlier: &str, present: &str) -> bool {
+        earlier != present
     }
 
     fn partitions(&self) -> Outcome<'_, u32> {

@@ -124,3 +124,13 @@ async fn an_outage_that_outlasts_the_tombstones_of_a_table_has_a_warning() {
         assert_eq!(warnings.iter().any(|it| it.contains("tombstones")), is_warned);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_has_moved_to_another_cluster_has_one_warning() {
+    let (topic, folder) = (Topic::of([(1, "a", 1)]), tempdir().unwrap());
+    for (cluster, is_warned) in [("old", false), ("old", false), ("new", true), ("new", false)] {
+        topic.0.lock().cluster = Some(cluster);
+        let warnings = finish(folder.path(), totals(sales(&topic))).await.warnings.concat();
+        assert_eq!(warnings.contains("topic is now in another cluster"), is_warned, "{warnings}");
+    }
+}

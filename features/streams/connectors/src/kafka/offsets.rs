@@ -142,6 +142,11 @@ pub(super) fn identify(topic: &Topic, earlier: Option<String>) -> Result<Option<
     Ok(identity.and_then(|it| serde_json::to_string(&it).ok()).or(earlier))
 }
 
+/// Returns the id of the cluster in an answer of [`identify`].
+pub(super) fn cluster_in(identity: &str) -> Option<String> {
+    serde_json::from_str::<Identity>(identity).ok()?.2.map(|(cluster, _)| cluster)
+}
+
 /// Returns how many offsets follow each position, also behind an open transaction.
 pub(super) fn lags(
     topic: &Topic,

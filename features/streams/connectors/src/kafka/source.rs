@@ -113,6 +113,10 @@ impl Input for KafkaInput {
         self.ask(|topic| offsets::identify(topic, earlier))
     }
 
+    fn has_moved(&self, earlier: &str, present: &str) -> bool {
+        offsets::cluster_in(earlier).zip(offsets::cluster_in(present)).is_some_and(|(a, b)| a != b)
+    }
+
     fn outage_max(&self) -> Option<Duration> {
         (self.content == Content::Table).then_some(self.tombstones_stay)
     }

@@ -9,7 +9,7 @@ use mobula_actors::Fault;
 use tokio_postgres::Row;
 
 use super::values::{ColumnType, TextInBytea};
-use crate::fields::{Fields, fields};
+use crate::fields::{Fields, fields, has_null};
 use crate::{BYTES_MARK, Item, Standing};
 
 /// The size of the rows from which a further statement is begun.
@@ -160,9 +160,7 @@ impl PostgresTable {
 
     /// Returns a column of the key for which the item has null.
     pub(super) fn null_key_of(&self, item: &Item) -> Option<String> {
-        let fields = fields(str::from_utf8(&item.value).ok()?).ok()?;
-        let is_null = |name: &String| fields.iter().any(|it| it.0 == *name && it.1 == "null");
-        self.key().map(|column| column.name.clone()).find(is_null)
+        self.key().map(|column| column.name.clone()).find(|name| has_null(&item.value, name))
     }
 
     pub(super) fn holds_bytes(&self) -> bool {

@@ -13,7 +13,7 @@ use crate::limits::STOP_TIMEOUT;
 
 impl Store {
     /// Asks the sources again after a pause, since an identity may rest on records that expire. It returns the
-    /// name and the identity of each source that has answered in time, and is still the same.
+    /// name and the identity of each source that has answered in time, and has not changed or moved.
     pub(in crate::coordinator) fn identities_after(
         &self,
         pause: Duration,
@@ -25,7 +25,9 @@ impl Store {
             let mut found = Vec::new();
             for (source, earlier) in graph.sources.iter().zip(known).filter(|it| it.1.is_some()) {
                 let answer = timeout(STOP_TIMEOUT, source.input.identify(earlier.as_deref())).await;
-                if let Ok(Ok(Some(identity))) = answer {
+                if let Ok(Ok(Some(identity))) = answer
+                    && earlier.is_none_or(|earlier| !source.input.has_moved(&earlier, &identity))
+                {
                     found.push((source.input.name(), identity));
                 }
             }

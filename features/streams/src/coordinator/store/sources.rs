@@ -17,6 +17,8 @@ use crate::format::{History, Parked, Section};
 use crate::graph::Graph;
 use crate::time::age;
 
+const MOVED: &str = "is now in another cluster, and is read on from its former offsets: unless the copy has kept them, records are missed or repeated, so move the source to a time with `mobula streams reset`";
+
 /// The positions of the partitions of each source, by its name.
 pub(in crate::coordinator) type Starts = BTreeMap<String, Vec<(u32, Position)>>;
 
@@ -128,6 +130,9 @@ impl Store {
             let has_position = is_read || history.starts.contains_key(&name);
             let earlier = history.identity(&name).filter(|_| has_position);
             let identity = input.identify(earlier.as_deref()).await.map_err(halt)?;
+            if earlier.zip(identity.as_ref()).is_some_and(|(old, new)| input.has_moved(&old, new)) {
+                self.warnings.add(stream, format!("{name} {MOVED}"));
+            }
             history.note_identities(identity.map(|identity| (name.clone(), identity)));
             let outage = history.checkpoint.taken_at.filter(|_| is_read).map(age);
             if input.outage_max().is_some_and(|longest| outage > Some(longest)) {

@@ -144,10 +144,12 @@ impl<A: StreamActor> KeyedActors<A> {
             self.ctx.outputs.len() > self.ctx.results.len() && !findings.has_seen_lateness;
         let is_out_of_order =
             is_overtaken && call.is_late() && !call.is_timer() && origin.is_none();
+        let is_unmatched = findings.unmatched.is_some_and(|it| it < scope.passages.known_from);
         let doubts = [
             (Doubt::LeftOut, findings.is_left_out),
             (Doubt::UnseenRevision, is_revision && !findings.has_seen_revision),
             (Doubt::UnseenRevision, is_final && has_revised),
+            (Doubt::UnmatchedRevision, is_unmatched),
             (Doubt::MixedResults, findings.is_mixed),
             (Doubt::UnsentRevision, call.is_timer() && findings.has_unsent_revision()),
             (Doubt::RepeatedTimer, call.is_overdue() && emits_unaware),

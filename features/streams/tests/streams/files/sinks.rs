@@ -89,3 +89,16 @@ async fn each_line_is_written_once_across_restarts() {
     }
     assert_eq!(output.text(), "1\n2\n3\n4\n");
 }
+
+#[tokio::test]
+async fn nan_and_infinity_become_null_with_a_warning_and_none_has_no_warning() {
+    for (fraction, written) in [("[0,0]", "null"), ("[1,0]", "null"), ("[1,2]", "0.5")] {
+        let [input, output] = std::array::from_fn(|_| Folder::new());
+        let path = input.append("a", format!("[1,1]\n{fraction}\n"));
+        let results = Source::<(f32, f32)>::json_lines(path).map(|(a, b)| (None::<u8>, [a / b]));
+        let status = run(results.write(Sink::json_lines(output.path()))).await.unwrap();
+        assert_eq!(output.text(), format!("[null,[1.0]]\n[null,[{written}]]\n"));
+        let warnings = status.warnings.concat();
+        assert_eq!(warnings.contains("in place of NaN"), written == "null", "{warnings}");
+    }
+}
