@@ -1,6 +1,7 @@
 //! One run of a job on one node: finishes the rounds that were begun, adds those that are wanted, and reports.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,7 +14,7 @@ use super::site::{Definition, Site};
 use crate::error::Result;
 use crate::limits::{LEFT_OUT_NAMES_MAX, NOTES_MAX};
 use crate::listing::Pipelines;
-use crate::output::{BAD, Identity, Layout, Output, Plan, Stamps, Summary, settle};
+use crate::output::{BAD, Identity, Layout, Output, PLAN, Plan, Stamps, Summary, settle};
 use crate::progress::{self, Report};
 use crate::source::ReadOptions;
 
@@ -74,6 +75,7 @@ impl<'a> Job<'a> {
         let mut stored =
             if target.earlier == Earlier::Overwrite { Vec::new() } else { output.plans()? };
         check_retried_pieces(output, &stored)?;
+        self.note_changed_file(&stored)?;
         let has_grown = stored.iter().skip(1).any(|plan| plan.retried.is_empty());
         let mut new_files = BTreeSet::new();
         if !stored.is_empty() && (target.appends || has_grown) {
@@ -89,6 +91,34 @@ impl<'a> Job<'a> {
         if !new_files.is_empty() {
             self.rounds.read(self.past(), Some(new_files))?;
             self.finish(self.plans.len() + 1)?;
+        }
+        Ok(())
+    }
+
+    /// The build of a program does not cover the files that it reads, but its arguments often name them.
+    fn note_changed_file(&self, stored: &[Plan]) -> Result<()> {
+        let Rounds { definition, target, ref output, ref findings, .. } = self.rounds;
+        let stage = definition.stages.iter().find(|stage| stage.version.is_none());
+        let (Some(stage), Some(first), Earlier::Continue) = (stage, stored.first(), target.earlier)
+        else {
+            return Ok(());
+        };
+        let began_us = output.find(PLAN)?.map_or(i64::MAX, |plan| plan.modified_us);
+        // A file that is moved into place keeps its `mtime`, but gets a new `ctime`.
+        let has_changed = |path: &&str| {
+            std::fs::metadata(path).is_ok_and(|it| {
+                it.is_file() && it.ctime() * 1_000_000 + it.ctime_nsec() / 1000 > began_us
+            })
+        };
+        let arguments = Vec::from_iter(std::env::args_os().skip(1));
+        let mut paths = arguments.iter().filter_map(|it| it.to_str()?.splitn(2, '=').last());
+        if let Some(path) = paths.find(has_changed)
+            && output.has_parts(first)?
+        {
+            findings.borrow_mut().notes.push(format!(
+                "{path} has changed since the job began; if the stage `{}` reads it, the finished rows are out of date: use `overwrite`",
+                stage.name
+            ));
         }
         Ok(())
     }

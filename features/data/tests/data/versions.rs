@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use mobula_data::{DataError, Job, Pipeline, Report};
@@ -18,6 +19,30 @@ async fn run(
     how: fn(Job) -> Job,
 ) -> Result<Report, DataError> {
     how(pipeline.write_parquet(folder.path("out"))).run(&Node::local()).await
+}
+
+/// The test runs itself again, since it needs a program with an argument that names a file.
+#[tokio::test]
+async fn a_changed_file_in_the_arguments_of_the_program_is_noted() {
+    let folder = Folder::new();
+    let Ok(model) = std::env::var("NAMED_MODEL") else {
+        let model = folder.write("model", "old");
+        let mut again = Command::new(std::env::current_exe().unwrap());
+        again.arg("a_changed_file_in_the_arguments").arg(format!("--skip={}", model.display()));
+        let output = again.env("NAMED_MODEL", model).output().unwrap();
+        return assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+    };
+    let notes =
+        async |how| run(&folder, numbers(0..8).map(keep(|_| true)), how).await.unwrap().notes;
+    for _ in 0..2 {
+        assert_eq!(notes(|job| job).await, [""; 0]);
+    }
+    let modified = |path: &Path| fs::metadata(path).unwrap().modified().unwrap();
+    while modified(model.as_ref()) <= modified(&folder.path("out/_plan.json")) {
+        fs::write(&model, "new").unwrap();
+    }
+    assert!(notes(|job| job).await[0].starts_with(&format!("{model} has changed")));
+    assert_eq!(notes(Job::overwrite).await, [""; 0]);
 }
 
 /// JR-1, JR-2.
