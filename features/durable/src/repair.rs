@@ -8,7 +8,7 @@ use crate::codec::{Name, Slot, encode, encode_result, encode_unbounded, unique_i
 use crate::error::{JournalError, Result};
 use crate::journal::{Journal, Outgoing, queries};
 use crate::runtime::projection_kind;
-use crate::status::Status;
+use crate::status::{IN_DOUBT, OUT_OF_RETRIES, Status};
 use crate::store::{Statement, sql};
 use crate::time::Clock;
 use crate::workflow::format::{
@@ -60,17 +60,26 @@ impl Journal {
 
     /// Loads a stuck actor again, and delivers its messages that were set aside. A workflow that has failed
     /// or is out of retries continues from the step that failed, with its children and the same idempotency keys.
+    /// It logs a warning if the workflow may have compensated such a step.
     ///
     /// # Errors
     /// Fails if the actor is not stuck and has no such messages. A failed workflow cannot continue if it or a
     /// child has reacted with further steps, or if it was cancelled. A child continues only with its parent.
     pub async fn retry(&self, kind: &str, id: &str) -> Result<()> {
+        if let Some(warning) = self.retry_with_warning(kind, id).await? {
+            tracing::warn!(target: "mobula::durable", kind, name = id, "{warning}");
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn retry_with_warning(&self, kind: &str, id: &str) -> Result<Option<String>> {
         let failed = "SELECT id FROM mobula_actor WHERE kind = $1 AND name = $2
-            AND (status = 'failed' OR (status = 'stuck' AND reason LIKE 'out of retries:%'))";
-        if !self.store.read(sql!(failed, kind, id)).await?.is_empty() {
+            AND (status = 'failed' OR (status = 'stuck' AND reason LIKE $3))";
+        if !self.store.read(sql!(failed, kind, id, format!("{OUT_OF_RETRIES}%"))).await?.is_empty()
+        {
             let workflow = Name::checked(kind, id)?;
             return match self.retry_of(&workflow).await {
-                Ok(command) => self.command(workflow, &command).await,
+                Ok((command, warning)) => self.command(workflow, &command).await.map(|()| warning),
                 Err(JournalError::Invalid(why)) => Err(JournalError::Invalid(format!(
                     "{id:?} cannot continue, because {why}; `mobula flows fork` runs its steps again from one of \
                      them, with other keys, so that their effects are repeated"
@@ -93,7 +102,7 @@ impl Journal {
                 "{id:?} is not stuck, so there is nothing to retry"
             )));
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Deletes one message or effect of an entity or a sink, and returns its error: the oldest that is
@@ -216,11 +225,11 @@ impl Journal {
         self.command(parent, &ended).await
     }
 
-    /// Returns the command that continues a workflow which has failed or is out of retries.
-    pub(crate) async fn retry_of(&self, workflow: &Name) -> Result<Command> {
+    /// Returns the command that continues a workflow which has failed or is out of retries, and a warning.
+    pub(crate) async fn retry_of(&self, workflow: &Name) -> Result<(Command, Option<String>)> {
         let history = self.history(workflow).await?.1;
         if history.end.is_none() {
-            return Ok(Command::Retry { parent: None });
+            return Ok((Command::Retry { parent: None }, None));
         }
         if let Some((parent, _)) = history.parent() {
             return Err(JournalError::Invalid(format!(
@@ -230,6 +239,7 @@ impl Journal {
         }
         let retried = history.retried().map_err(|why| JournalError::Invalid(why.into()))?;
         let command = history.retry_command(&retried);
+        let warning = history.retry_warning(&retried);
         let mut unchecked = vec![(history, retried)];
         while let Some((history, retried)) = unchecked.pop() {
             for child in retried.steps.iter().filter_map(|step| history.progress(*step).child) {
@@ -240,7 +250,7 @@ impl Journal {
                 unchecked.push((history, retried));
             }
         }
-        Ok(command)
+        Ok((command, warning))
     }
 
     pub(crate) async fn resolve(&self, workflow: Name, output: Option<ByteBuf>) -> Result<()> {
@@ -253,7 +263,7 @@ impl Journal {
             )));
         };
         let reason = &summary.reason;
-        if reason.starts_with("in doubt:") && !reason.contains(&format!(" of step {step}, ")) {
+        if reason.starts_with(IN_DOUBT) && !reason.contains(&format!(" of step {step}, ")) {
             return Err(JournalError::Invalid(format!(
                 "step {step} comes before the one that the status names: use `mobula flows retry`, and look again"
             )));

@@ -6,8 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::Millis;
 
-/// Begins a warning in the reason for a status.
+/// Begins a warning in the stored reason for a status, and in an answer of `verify` in `_durable/transactions.py`.
 pub(crate) const WARNING: &str = "warning: ";
+
+/// Begins the reason of a workflow whose step waits for an operator's retry. It is stored, and queries look for it.
+pub(crate) const OUT_OF_RETRIES: &str = "out of retries:";
+
+/// Begins the reason of a workflow with a step in doubt. It is stored, so it must not change.
+pub(crate) const IN_DOUBT: &str = "in doubt:";
 
 /// Says in the reason of a waiting workflow that its code has refused a signal, which other code may take.
 pub(crate) const REFUSED_SIGNAL: &str = "; got one that is ";

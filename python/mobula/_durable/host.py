@@ -16,6 +16,9 @@ from .readers import reader_of
 from .steps import Body, Step
 from .workflows import Workflow
 
+# Begins a stored reason or warning, for which `mobula check` looks; see `workflow/native.rs`.
+ITS_INPUT = "its input"
+
 
 class Host:
     def __init__(self) -> None:
@@ -105,7 +108,7 @@ class Host:
         try:
             arguments = [] if workflow.parameter is None else [_input(execution, workflow, bytes(input))]
         except Exception as error:
-            reason = f"its input is {values.problem_of(error, workflow.takes)}"
+            reason = f"{ITS_INPUT} is {values.problem_of(error, workflow.takes)}"
             execution.get_stuck(reason, "deploy the code that began it")
             return execution
         execution.options = workflow.options
@@ -129,7 +132,7 @@ class Host:
 
 def _input(execution: Execution, workflow: Workflow[Any, Any], data: bytes) -> Any:
     def warn(text: str) -> None:
-        execution.warn(f"its input {text}")
+        execution.warn(f"{ITS_INPUT} {text}")
 
     value, execution.kept = values.decode_input(
         data, workflow.takes, is_new=not execution.recorded, warn=warn

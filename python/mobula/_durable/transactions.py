@@ -29,6 +29,8 @@ from .workflows import Workflow
 
 # Besides these, a frame has to hold the state and the answer.
 EFFECT_BYTES_MAX = RESULT_BYTES_MAX - (1 << 20)
+# The node tells a warning from a failure by this; see `features/durable/src/status.rs`.
+WARNING = "warning: "
 
 _current: ContextVar[Transaction] = ContextVar("mobula.tx")
 
@@ -123,7 +125,7 @@ async def handle(kind: str, key: str, state: bytes | None, method: str, argument
 def verify(kind: str, state: bytes | None, calls: list[tuple[str, bytes]]) -> str | None:
     """Says why the entity could not read this state, or begin one of these calls. No method runs.
 
-    If they would only cause warnings, the answer begins with "warning: ".
+    If they would only cause warnings, the answer begins with `WARNING`.
     """
     entity = apps.entities[kind]
     doubts: list[str] = []
@@ -137,7 +139,7 @@ def verify(kind: str, state: bytes | None, calls: list[tuple[str, bytes]]) -> st
             signature_of(function).bind(None, **named)
         except Exception as error:
             return f"a stored message or timer calls `{method}`, but {error}"
-    return f"warning: a stored value {'; '.join(dict.fromkeys(doubts))}" if doubts else None
+    return f"{WARNING}a stored value {'; '.join(dict.fromkeys(doubts))}" if doubts else None
 
 
 def _raised(error: BaseException) -> dict[str, Any]:

@@ -23,7 +23,7 @@ from .versions import Target, Version
 Self = TypeVar("Self", bound="Running")
 
 KINDS = {"Class": "a class", "Asgi": "an ASGI application", "Model": "a model server"}
-# Part of the error for a name under which nothing runs.
+# Part of the error for a name under which nothing runs, which nodes send as text; see `keeper/nodes.rs`.
 NO_SERVICE = "there is no service named"
 PORT_DEFAULT = 8000
 # How often `wait` asks whether another program has stopped the service.

@@ -10,7 +10,7 @@ from .deployment import NO_SERVICE, Running, ServiceError
 KINDS = {"Class": "class", "Asgi": "application", "Model": "model server"}
 RUST_KIND = "Rust actor"
 COLUMNS = ("SERVICE", "KIND", "READY", "REPLICAS", "VERSION", "CANARY", "URL")
-# Part of the error for a service whose first replicas are loading.
+# Part of the error for a service that is still loading, which nodes send as text; see `python/driver.rs`.
 NO_CONTROLLER = "no node controls the service"
 
 Service = dict[str, Any]

@@ -39,8 +39,9 @@ EMPTY = -2
 # The input and the edges from START each have a checkpoint before the first node runs.
 PRELUDE = 2
 SUPERSTEPS_DEFAULT = 10_000
-# The patch for the step that looks for a call in doubt after a failure or a cancellation.
-CHECKS_ONCE = "mobula.langgraph-once"
+# The patch and the name of the step that looks for a call in doubt after a failure or a cancellation.
+# Both are stored, and a retry looks for them; see `CHECK_OF_GRAPH` in `history/resumption.rs`.
+CHECKS_ONCE, CHECK_STEP = "mobula.langgraph-once", "check graph"
 
 CONTEXT_CHANGED = (
     "a node has changed the `context` of its graph, which a replay or a crash undoes: "
@@ -119,7 +120,7 @@ class GraphRun:
         """Looks for a `once` call without an outcome in a superstep that has failed or was cancelled."""
         if not self.flow.patched(CHECKS_ONCE):
             return None
-        check = self.flow.options(name="check graph", despite_cancel=True)
+        check = self.flow.options(name=CHECK_STEP, despite_cancel=True)
         return await check.step(self._records(self.checkpoint, self.values).load)
 
     async def _superstep(self, steps: Flow, state: Any, answers: dict[str, Any]) -> Stop:

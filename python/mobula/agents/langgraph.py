@@ -44,6 +44,7 @@ Opened = tuple[str, int, Optional[Turn]]
 # The patch for the steps with which the runs on a named thread take turns.
 TAKES_TURNS = "mobula.langgraph-turns"
 # The patch of a step that a retry may forget. The node erases the `map` once no retry can need it.
+# It is stored; see `LEFT_GRAPH` in `history/resumption.rs`.
 LEFT_GRAPH = "mobula.left graph {step}:{map}"
 
 

@@ -242,6 +242,23 @@ async def with_deadline(flow: mobula.Flow, folder: str) -> None:
     await child
 
 
+@mobula.workflow("outage.refunding/1")
+async def refunding(flow: mobula.Flow, folder: str) -> str:
+    """Refunds for a step that has failed, and then fails with the step beside it."""
+    shipment = asyncio.ensure_future(flow.options(retries=0).step(ship_after_refund, folder))
+    await asyncio.sleep(0)
+    with suppress(mobula.StepFailed):
+        await perform(flow, folder, ["step", "label!"])
+    await flow.step(effect, folder, "refund")
+    return await shipment
+
+
+def ship_after_refund(folder):
+    ledger = Path(folder, "ledger")
+    eventually(lambda: ledger.exists() and "refund" in ledger.read_text())
+    return checked_effect(folder, "ship!")
+
+
 @mobula.workflow("outage.fallback/1")
 async def falling_back(flow: mobula.Flow, folder: str) -> str:
     """Its cancelled step ends only after its fallback, which has a timeout."""

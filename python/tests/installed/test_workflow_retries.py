@@ -114,6 +114,18 @@ class Retries(TestCase):
         for run in runs:
             self.assertRegex(refusals[run.id], "further steps")
 
+    def test_a_step_that_fails_after_a_compensation_is_continued_with_a_warning(self):
+        runs = [app.refunding.start("beside", str(self.folder))]
+        runs.append(self.start(app.shaped, "plain", ["gather", ["step", "a!"], ["step", "b!"]]))
+        for run in runs:
+            self.assertRaises(mobula.WorkflowFailed, run.result, PATIENCE_S)
+        listed = self.flows("retry", "--from", self.begin)
+        self.assertRegex(listed, "\nwarning: beside: step 1 was open .*\n2 can continue")
+        self.assertEqual(listed.count("warning"), 1)
+        (self.folder / "outage").unlink()
+        self.assertIn("warning: step 1 was open", self.flows("retry", "beside"))
+        self.assertEqual(self.result_of(runs[0]), "ship!")
+
     def test_a_fallback_with_a_timeout_does_not_wait_for_a_cancelled_step(self):
         run = app.falling_back.start("fallback", str(self.folder))
         eventually(lambda: "waiting" in self.ledger())

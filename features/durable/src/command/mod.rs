@@ -20,7 +20,7 @@ use crate::inbox::{Filter, WorkflowPage};
 use crate::journal::{Journal, JournalOptions};
 use crate::runtime::SCHEDULE_KIND;
 use crate::schedule::Change;
-use crate::status::Status;
+use crate::status::{Status, WARNING};
 use crate::store::{FORMAT, sql};
 use crate::time::Millis;
 use crate::workflow::format::Funds;
@@ -297,7 +297,13 @@ impl FlowsArgs {
             }
             Settle { done: None, .. } => journal.run_again(kind, id).await?,
             Fork { new_id, from, .. } => journal.fork(kind, id, new_id, *from).await?,
-            Retry { .. } => journal.retry(kind, id).await?,
+            Retry { .. } => {
+                if let Some(warning) = journal.retry_with_warning(kind, id).await? {
+                    let json = serde_json::json!({ "stored": true, "warning": warning });
+                    let text = format!("{STORED}\n{WARNING}{warning}\n");
+                    return Ok(if self.json { format!("{json}\n") } else { text });
+                }
+            }
             Unschedule { .. } => journal.unschedule(id).await?,
             Pause { .. } => journal.change_schedule(id, Change::Pause).await?,
             Resume { .. } => journal.change_schedule(id, Change::Resume).await?,

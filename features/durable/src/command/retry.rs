@@ -9,6 +9,7 @@ use crate::codec::Name;
 use crate::error::JournalError;
 use crate::inspect::summary;
 use crate::journal::Journal;
+use crate::status::{OUT_OF_RETRIES, WARNING};
 use crate::store::sql;
 use crate::time::Millis;
 use crate::workflow::versions::unversioned;
@@ -35,10 +36,11 @@ impl Span {
     pub(super) async fn retry(&self, journal: &Journal, kind: Option<&str>) -> Result<Value> {
         let query = sql!(
             "SELECT kind, name, status, reason, changed_at, wake_at FROM mobula_actor
-             WHERE status <> 'idle' AND (status = 'failed' OR (status = 'stuck' AND reason LIKE 'out of retries:%'))
+             WHERE status <> 'idle' AND (status = 'failed' OR (status = 'stuck' AND reason LIKE $3))
              AND changed_at BETWEEN $1 AND $2 ORDER BY changed_at, id",
             self.from.unwrap_or_default(),
             self.to.unwrap_or(Millis::MAX),
+            format!("{OUT_OF_RETRIES}%"),
         );
         let mut runs = Vec::new();
         for run in journal.select::<_, Vec<_>>(query, summary).await? {
@@ -47,16 +49,18 @@ impl Span {
                 continue;
             }
             let workflow = Name::new(&run.kind, &run.id);
-            let refusal = match journal.retry_of(&workflow).await {
-                Ok(command) if self.yes => {
-                    journal.command(workflow, &command).await.map(|()| None)?
+            let (refusal, warning) = match journal.retry_of(&workflow).await {
+                Ok((command, warning)) if self.yes => {
+                    journal.command(workflow, &command).await.map(|()| (None, warning))?
                 }
-                Ok(_) => None,
-                Err(JournalError::Invalid(why) | JournalError::Unreadable(why)) => Some(why),
+                Ok((_, warning)) => (None, warning),
+                Err(JournalError::Invalid(why) | JournalError::Unreadable(why)) => {
+                    (Some(why), None)
+                }
                 Err(error) => return Err(error.into()),
             };
             runs.push(
-                json!({ "id": run.id, "kind": run.kind, "reason": run.reason, "refusal": refusal }),
+                json!({ "id": run.id, "kind": run.kind, "reason": run.reason, "refusal": refusal, "warning": warning }),
             );
         }
         Ok(json!({ "runs": runs, "stored": self.yes }))
@@ -70,8 +74,11 @@ pub(super) fn text(outcome: &Value) -> String {
     rows.extend(runs.iter().map(|run| ["id", "kind", "reason", "refusal"].map(|it| cell(run, it))));
     let count = runs.iter().filter(|run| run["refusal"].is_null()).count();
     let next = if outcome["stored"] == true { STORED } else { "add --yes to retry them" };
+    let warned = runs.iter().filter(|run| run["warning"].is_string());
+    let line = |run| format!("{WARNING}{}: {}\n", cell(run, "id"), cell(run, "warning"));
+    let warnings = String::from_iter(warned.map(line));
     match count {
         0 => format!("{}no run can continue\n", table(&rows)),
-        _ => format!("{}{count} can continue: {next}\n", table(&rows)),
+        _ => format!("{}{warnings}{count} can continue: {next}\n", table(&rows)),
     }
 }

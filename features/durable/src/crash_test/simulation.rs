@@ -17,7 +17,7 @@ use crate::host::{Host, projections};
 use crate::journal::{Journal, Outgoing};
 use crate::run::Records;
 use crate::runtime::Runtime;
-use crate::status::Status;
+use crate::status::{IN_DOUBT, Status};
 use crate::store::sql;
 use crate::time::{Clock, Millis, duration};
 use crate::workflow::format::{Amounts, StepResult};
@@ -178,7 +178,7 @@ impl Simulation {
                 history.in_doubt().map(|(step, attempt)| (history.key(step), attempt))
             });
             // There is one crash, so a second attempt in doubt is the fault of the step.
-            let Some((key, 1)) = doubt.filter(|_| actor.reason.starts_with("in doubt")) else {
+            let Some((key, 1)) = doubt.filter(|_| actor.reason.starts_with(IN_DOUBT)) else {
                 return Err(Fault::new(format!("{} is stuck: {}", actor.kind, actor.reason)));
             };
             let output = self

@@ -10,6 +10,7 @@ use crate::error::Result;
 use crate::host::Host;
 use crate::run::Records;
 use crate::runtime::Runtime;
+use crate::status::WARNING;
 use crate::store::{Statement, sql};
 
 /// How many entities of a kind are read of the oldest, of the newest, and of those with messages or timers.
@@ -18,8 +19,6 @@ const SAMPLE: i64 = 500;
 const MESSAGES_MAX: i64 = 100;
 /// The number of entities that are read at a time.
 const CONCURRENCY: usize = 32;
-/// Begins a problem that code in Python would only log.
-const WARNING: &str = "warning: ";
 
 /// Returns a finding if the code of a kind could not continue one of its entities, and one if it would warn.
 pub(crate) async fn rehearse(runtime: &Runtime, host: &dyn Host) -> Result<Vec<Finding>> {

@@ -15,6 +15,9 @@ use crate::codec::decode;
 use crate::error::JournalError;
 use crate::time::millis;
 
+/// Names a child in the stored name of such a wait, from which a retry reads the child's step.
+pub(super) const CHILD_OF_STEP: &str = "the child of step ";
+
 /// A wait for the first of several things, from [`Flow::first`]. Await it for the outcome of the first thing, or
 /// for `None` at the deadline. The others stay as they are: signals are kept, and children continue.
 #[must_use = "nothing is waited for until it is awaited"]
@@ -82,7 +85,7 @@ impl<'a, T> First<'a, T> {
             Ok(output) => decode(&output).map(|output| outcome(Ok(output))),
             Err(error) => Ok(outcome(Err(error))),
         };
-        self.or(&format!("the child of step {}", child.step), Awaited::Child(child.step), outcome)
+        self.or(&format!("{CHILD_OF_STEP}{}", child.step), Awaited::Child(child.step), outcome)
     }
 
     fn or(

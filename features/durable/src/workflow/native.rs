@@ -13,6 +13,9 @@ use crate::codec::{decode, encode_result, readable};
 use crate::error::{catch_panic, storable};
 use crate::host::{Host, host};
 
+/// Begins a stored reason or warning about the input, as in `_durable/host.py`. A rehearsal looks for it.
+pub(super) const ITS_INPUT: &str = "its input";
+
 pub(crate) fn host_workflow<W: Workflow>() -> Arc<dyn Host> {
     let code = Box::new(|execution| Box::pin(run_code::<W>(execution)) as _);
     host(
@@ -31,7 +34,7 @@ async fn run_code<W: Workflow>(execution: Arc<Execution>) {
     let input = match decode(&execution.input().await) {
         Ok(input) => input,
         Err(error) => {
-            let reason = format!("its input is {error}\ndeploy the code that began it");
+            let reason = format!("{ITS_INPUT} is {error}\ndeploy the code that began it");
             execution.await_other_code(reason).await
         }
     };

@@ -15,6 +15,7 @@ use mobula_node::check::{Effect, Finding};
 use super::driver::Workflows;
 use super::execution::Execution;
 use super::history::History;
+use super::native::ITS_INPUT;
 use crate::codec::Name;
 use crate::context::Context;
 use crate::error::JournalError;
@@ -88,7 +89,7 @@ impl Durable {
                 history.apply(super::format::Entry::Started(start));
                 // What its code does with that input may be different when its time has come.
                 let found = replay(code, runtime, workflow, history).await;
-                let found = found.filter(|(_, text)| text.contains(": its input "));
+                let found = found.filter(|(_, text)| text.contains(&format!(": {ITS_INPUT} ")));
                 let subject = format!("the next run of the schedule {schedule:?}");
                 findings.extend(found.map(|(effect, text)| Finding::new(effect, subject, text)));
             } else {

@@ -12,6 +12,7 @@ use super::notes::Note;
 use super::step::{Busy, Step};
 use crate::error::storable;
 use crate::run::{Run, Stored};
+use crate::status::IN_DOUBT;
 
 /// Begins the cause in the reason of a workflow that has refused an output.
 pub(crate) const REFUSED: &str = "the settled output was refused";
@@ -60,7 +61,7 @@ impl Step<'_> {
         }
         let key = options.sent_key.clone().unwrap_or_else(|| execution.key(step));
         let doubt = format!(
-            "in doubt: attempt {attempt} of step {step}, {site}, began with the key {key}, and its outcome is unknown"
+            "{IN_DOUBT} attempt {attempt} of step {step}, {site}, began with the key {key}, and its outcome is unknown"
         );
         let remedy =
             "find out what happened, then use `mobula flows settle` with --done or --again";

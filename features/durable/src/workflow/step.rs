@@ -23,7 +23,7 @@ use super::settlement::Check;
 use super::step_run::{Report, StepRun};
 use crate::error::{JournalError, catch_panic, storable};
 use crate::limits::{INTERRUPTIONS_MAX, LARGE_RESULTS_BYTES_MAX, RETRIES_DEFAULT, WRITE_INTERVAL};
-use crate::status::{Condition, Status};
+use crate::status::{Condition, OUT_OF_RETRIES, Status};
 use crate::time::Millis;
 
 /// An attempt's fault, or its output, which may have failed to encode.
@@ -193,7 +193,7 @@ impl Step<'_> {
                 execution.state().must_be_settled |= options.despite_cancel;
                 let remedy = "correct the cause, then use `mobula flows retry`; or give it up with `mobula flows cancel`";
                 return execution
-                    .await_other_code(format!("out of retries: step {step}, {reason}\n{remedy}"))
+                    .await_other_code(format!("{OUT_OF_RETRIES} step {step}, {reason}\n{remedy}"))
                     .await;
             }
             let wait = |_: &History| Condition::new(Status::Failing, &reason, Some(*retry_at));

@@ -5,13 +5,16 @@
 
 use super::{Event, History, Progress, StepState, book};
 use crate::codec::Name;
+use crate::workflow::first::CHILD_OF_STEP;
 use crate::workflow::format::{Amounts, Command, Operation, Retried, StepError};
 use crate::workflow::notes::CANCELLED_ON_REQUEST;
 
 /// Begins the patch of the step with which a graph is left. A number and a colon follow, and then the name of the
-/// map with its checkpoints, if the checkpoints are kept only for a retry.
+/// map with its checkpoints, if the checkpoints are kept only for a retry. It is stored, and `agents/langgraph.py`
+/// writes it.
 const LEFT_GRAPH: &str = "mobula.left graph ";
-/// The patch and the name of the step with which a graph looks for a call in doubt.
+/// The patch and the name of the step with which a graph looks for a call in doubt. Both are stored, and
+/// `agents/_graph_execution.py` writes them.
 const CHECK_OF_GRAPH: (&str, &str) = ("mobula.langgraph-once", "check graph");
 
 impl History {
@@ -54,6 +57,18 @@ impl History {
             Some((step, attempt)) => Command::Settle { step, attempt, output: None },
             None => Command::Retry { parent: None },
         }
+    }
+
+    /// Names a step of the retry that the code may have compensated. Correct code can have the same history.
+    pub(crate) fn retry_warning(&self, retried: &Retried) -> Option<String> {
+        let last_effect = self.last_reached(|step, state| !self.is_without_effect(step, state));
+        let setback = self.last_setback(last_effect)?;
+        let was_open = |it: &StepState| it.reached_with < setback && it.progress.attempts > 0;
+        let step = retried.steps.iter().find(|step| was_open(&self.steps[*step]))?;
+        Some(format!(
+            "step {step} was open when the workflow answered a failure, a timer or a signal with further steps; \
+             if those have compensated it, a retry has an effect that you must undo"
+        ))
     }
 
     /// Whether it is open, or has failed and can be retried. Funds and stored signals then still count.
@@ -229,7 +244,7 @@ impl StepState {
     fn chosen_child(&self) -> Option<u32> {
         let position = self.progress.chosen? as usize;
         let chosen = self.site.name.split(" or ").nth(position)?;
-        chosen.strip_prefix("the child of step ")?.parse().ok()
+        chosen.strip_prefix(CHILD_OF_STEP)?.parse().ok()
     }
 }
 
@@ -239,7 +254,7 @@ impl Progress {
     }
 }
 
-/// Returns the warning about a spawned child whose result the code has never got.
+/// Returns the warning about a spawned child whose result the code has never got. A retry looks for this stored text.
 pub(crate) fn unjoined(step: u32, ending: &str) -> String {
     format!("the child of step {step} {ending}, but the code has not joined it")
 }
