@@ -145,19 +145,22 @@ async fn a_subject_selects_messages_and_only_other_gaps_have_a_warning() {
 }
 
 #[tokio::test]
-async fn with_a_subject_a_deleted_message_has_a_warning_if_it_was_not_passed_yet() {
+async fn a_source_with_a_subject_warns_once_the_server_overwrites_messages() {
     let Some(server) = Server::start().await else { return };
-    for subject in ["shop.paid", "shop.paid", "shop.paid", "shop.sent", "shop.paid"] {
-        server.send(subject, [subject]).await;
-    }
-    server.context.get_stream("SHOP").await.unwrap().delete_message(2).await.unwrap();
-    let input = server.input("SHOP", &[("subject", "shop.paid")]);
-    for (position, is_warned) in [(None, false), (Some("2"), true), (Some("3"), false)] {
-        let mut reader = open(&input, position).await;
-        read(&mut *reader, 0, 2).await;
-        let warnings = reader.take_warnings().concat();
-        assert_eq!(warnings.contains("if they had its subject"), is_warned, "{position:?}");
-    }
+    let limited = Config { max_messages_per_subject: 1, ..server.config().await };
+    server.context.update_stream(limited).await.unwrap();
+    server.send("shop.sent", ["a"]).await;
+    server.send("shop.paid", ["b"]).await;
+    let mut reader = open(&server.input("SHOP", &[("subject", "shop.paid")]), None).await;
+    assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["b"]);
+    assert_eq!(reader.take_warnings(), [""; 0]);
+
+    server.send("shop.paid", ["c", "d"]).await;
+    eventually(async || {
+        reader.fetch(0, 10).await.unwrap();
+        reader.take_warnings().concat().contains("drops the older messages")
+    })
+    .await;
 }
 
 #[tokio::test]

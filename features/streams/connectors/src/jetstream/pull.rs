@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const DELETED: &str = "messages were deleted from the middle of the JetStream stream before they were read, so the results lack them: if nobody has deleted them on purpose, raise its `max_msgs_per_subject`";
-const MAYBE_DELETED: &str = "messages that this source had yet to pass were deleted from the middle of the JetStream stream, so if they had its subject, the results lack them: if nobody has deleted them on purpose, raise its `max_msgs_per_subject`";
+const OVERWRITES: &str = "the JetStream stream drops the older messages of a subject, and a source with `subject` cannot tell whether it has read them first: raise `max_msgs_per_subject` if the results need every message";
 
 #[derive(Default)]
 pub(super) struct Batch {
@@ -107,15 +107,8 @@ impl Puller {
         let pending = consumer.cached_info().num_pending;
         let mut cursor =
             Cursor { consumer, deliveries: 0, batch_records: BATCH_RECORDS.0, pending };
-        let (mut checked_at, mut next_count) = (Instant::now(), Instant::now());
+        let mut checked_at = Instant::now();
         loop {
-            if self.settings.get("subject").is_some() && Instant::now() >= next_count {
-                let from = self.needed.unwrap_or(0).max(backlog_end);
-                if sequences::has_gap(&self.settings, &stream, from).await {
-                    self.warnings.push(MAYBE_DELETED.into());
-                }
-                next_count = Instant::now() + CHECK_INTERVAL;
-            }
             let known_end = stream.cached_info().state.last_sequence + 1;
             let batch = cursor.batch().await?;
             let after = batch.records.back().map(|last| last.offset + 1);
@@ -169,6 +162,11 @@ impl Puller {
     /// Fails if a sequence number lies outside of the stream, unless that loss is acceptable.
     fn check(&mut self, stream: &Info, needed: Option<u64>) -> Result<(), Fault> {
         self.identity = Some(identify(stream, self.identity.as_deref())?);
+        let overwrites =
+            stream.config.max_messages_per_subject > 0 && stream.state.deleted_count > Some(0);
+        if overwrites && self.settings.get("subject").is_some() {
+            self.warnings.push(OVERWRITES.into());
+        }
         let (first, end) = (stream.state.first_sequence, stream.state.last_sequence + 1);
         let Some(needed) = needed.filter(|it| !(first..=end).contains(it)) else { return Ok(()) };
         let cause = if needed < first {

@@ -28,7 +28,7 @@ pub(super) async fn at(settings: &Settings, time: i64) -> Result<Position, Fault
     let stream = settings.connect().await?;
     let start_time = from_nanos(i128::from(time.clamp(0, TIME_MAX)) * 1_000_000)
         .map_err(|error| Fault::permanent(error.to_string()))?;
-    let info = ask(&stream, settings.consumer(DeliverPolicy::ByStartTime { start_time })).await?;
+    let info = ask(settings, &stream, DeliverPolicy::ByStartTime { start_time }).await?;
     let state = &stream.cached_info().state;
     let next = (info.delivered.stream_sequence + 1).max(state.first_sequence);
     Ok(Place { next, backlog_end: state.last_sequence + 1 }.to_string())
@@ -58,24 +58,11 @@ pub(super) async fn pending(
     stream: &Stream,
     next: Option<u64>,
 ) -> Result<u64, Fault> {
-    Ok(ask(stream, settings.consumer(from_sequence(next))).await?.num_pending)
-}
-
-/// Whether messages of any subject were deleted from a sequence number on. The server says only how many are left.
-pub(super) async fn has_gap(settings: &Settings, stream: &Stream, from: u64) -> bool {
-    let state = &stream.cached_info().state;
-    let expected = (state.last_sequence + 1).saturating_sub(from);
-    let all = pull::Config {
-        filter_subject: String::new(),
-        ..settings.consumer(from_sequence(Some(from)))
-    };
-    state.deleted_count > Some(0)
-        && expected > 0
-        && ask(stream, all).await.is_ok_and(|info| info.num_pending < expected)
+    Ok(ask(settings, stream, from_sequence(next)).await?.num_pending)
 }
 
 /// Only a consumer knows which messages follow a time or match a subject.
-async fn ask(stream: &Stream, config: pull::Config) -> Result<Info, Fault> {
-    let config = pull::Config { inactive_threshold: QUESTION_LIFETIME, ..config };
+async fn ask(settings: &Settings, stream: &Stream, from: DeliverPolicy) -> Result<Info, Fault> {
+    let config = pull::Config { inactive_threshold: QUESTION_LIFETIME, ..settings.consumer(from) };
     Ok(answer(stream.create_consumer(config)).await?.cached_info().clone())
 }
