@@ -229,7 +229,8 @@ impl Journal {
     pub(crate) async fn retry_of(&self, workflow: &Name) -> Result<(Command, Option<String>)> {
         let history = self.history(workflow).await?.1;
         if history.end.is_none() {
-            return Ok((Command::Retry { parent: None }, None));
+            let warning = history.retry_warning(&history.held_steps());
+            return Ok((Command::Retry { parent: None }, warning));
         }
         if let Some((parent, _)) = history.parent() {
             return Err(JournalError::Invalid(format!(
@@ -239,7 +240,7 @@ impl Journal {
         }
         let retried = history.retried().map_err(|why| JournalError::Invalid(why.into()))?;
         let command = history.retry_command(&retried);
-        let warning = history.retry_warning(&retried);
+        let warning = history.retry_warning(&retried.steps);
         let mut unchecked = vec![(history, retried)];
         while let Some((history, retried)) = unchecked.pop() {
             for child in retried.steps.iter().filter_map(|step| history.progress(*step).child) {

@@ -95,7 +95,8 @@ class Modules:
         return spec_from_file_location(name, origin, loader=_Loader(name, origin, source.text))
 
     def _warn_if_in(self, folder: str, name: str, path: Sequence[str] | None) -> None:
-        if (file := find_own(name, path)) and file.startswith(os.path.join(folder, *name.split("."))):
+        base = os.path.join(folder, *name.split("."))
+        if (file := find_own(name, path)) in (f"{base}.py", os.path.join(base, "__init__.py")):
             self.served_folder = None
             harm = "so an edit reaches only the replicas that start later"
             warn(f"{file} is no part of this version, {harm}: name `{name}` in an `import` statement")

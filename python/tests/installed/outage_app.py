@@ -253,6 +253,16 @@ async def refunding(flow: mobula.Flow, folder: str) -> str:
     return await shipment
 
 
+@mobula.workflow("outage.refunding-late/1", out_of_retries="wait")
+async def refunding_late(flow: mobula.Flow, folder: str) -> str:
+    """Refunds after a timer, and then waits with the step beside it."""
+    shipment = asyncio.ensure_future(flow.options(retries=0).step(ship_after_refund, folder))
+    await asyncio.sleep(0)
+    await flow.sleep(0.01)
+    await flow.step(effect, folder, "refund")
+    return await shipment
+
+
 def ship_after_refund(folder):
     ledger = Path(folder, "ledger")
     eventually(lambda: ledger.exists() and "refund" in ledger.read_text())

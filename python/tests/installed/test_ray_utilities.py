@@ -84,6 +84,10 @@ class Utilities(TestCase):
             with mock.patch.object(tempfile, "tempdir", None), redirect_stderr(printed):
                 actor.run(function, [()])
             self.assertEqual(printed.getvalue().count("the global `"), warnings)
+        exec("class Bump:\n def __call__(self): bump()", script)
+        with redirect_stderr(printed):
+            PoolActor(None, ()).run(script["Bump"](), [()])
+        self.assertEqual(printed.getvalue().count("the global `"), 2)
 
     def test_a_pool_maps_in_processes_that_it_has_prepared(self):
         gate, seen = self.folder / "gate", []

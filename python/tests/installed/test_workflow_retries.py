@@ -126,6 +126,13 @@ class Retries(TestCase):
         self.assertIn("warning: step 1 was open", self.flows("retry", "beside"))
         self.assertEqual(self.result_of(runs[0]), "ship!")
 
+    def test_a_step_that_runs_out_of_retries_after_a_compensation_has_that_warning_too(self):
+        run = app.refunding_late.start("overdue", str(self.folder))
+        self.assertRaisesRegex(mobula.WorkflowStuck, "out of retries", run.result, PATIENCE_S)
+        (self.folder / "outage").unlink()
+        self.assertIn("warning: step 1 was open", self.flows("retry", "overdue"))
+        self.assertEqual(self.result_of(run), "ship!")
+
     def test_a_fallback_with_a_timeout_does_not_wait_for_a_cancelled_step(self):
         run = app.falling_back.start("fallback", str(self.folder))
         eventually(lambda: "waiting" in self.ledger())

@@ -111,14 +111,17 @@ impl<'a> Job<'a> {
             })
         };
         let arguments = Vec::from_iter(std::env::args_os().skip(1));
-        let mut paths = arguments.iter().filter_map(|it| it.to_str()?.splitn(2, '=').last());
-        if let Some(path) = paths.find(has_changed)
-            && output.has_parts(first)?
-        {
-            findings.borrow_mut().notes.push(format!(
-                "{path} has changed since the job began; if the stage `{}` reads it, the finished rows are out of date: use `overwrite`",
+        let paths = arguments.iter().filter_map(|it| it.to_str()).map(|it| {
+            it.strip_prefix('-')
+                .and_then(|flag| flag.split_once('='))
+                .map_or(it, |(_, value)| value)
+        });
+        let changed = Vec::from_iter(paths.filter(has_changed));
+        if !changed.is_empty() && output.has_parts(first)? {
+            findings.borrow_mut().notes.extend(changed.iter().map(|path| format!(
+                "{path} has changed since the job began: if the stage `{}` reads it, the finished rows are out of date, so use `overwrite`",
                 stage.name
-            ));
+            )));
         }
         Ok(())
     }

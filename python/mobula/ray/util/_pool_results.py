@@ -41,9 +41,8 @@ class PoolActor:
             except Exception as error:
                 outcomes.append((False, raised.pack(error, "a pool")))
         # The function of a module has that module's globals, which last.
-        if not self.has_warned and own is not getattr(
-            sys.modules.get(own.get("__name__", "")), "__dict__", None
-        ):
+        module = sys.modules.get(own.get("__name__", ""))
+        if not self.has_warned and own is not getattr(module, "__dict__", None):
             self._warn_of_assignment(before, own)
         return outcomes
 
@@ -155,9 +154,10 @@ class IMapIterator:
 
 
 def _globals_of(function: Any) -> dict[str, Any]:
-    return (
-        _globals_of(function.func) if isinstance(function, partial) else getattr(function, "__globals__", {})
-    )
+    if isinstance(function, partial):
+        return _globals_of(function.func)
+    code = function if hasattr(function, "__globals__") else type(function).__call__
+    return getattr(code, "__globals__", {})
 
 
 def _lending_cores() -> AbstractContextManager[Any]:

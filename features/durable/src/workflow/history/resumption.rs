@@ -60,11 +60,11 @@ impl History {
     }
 
     /// Names a step of the retry that the code may have compensated. Correct code can have the same history.
-    pub(crate) fn retry_warning(&self, retried: &Retried) -> Option<String> {
+    pub(crate) fn retry_warning(&self, retried: &[u32]) -> Option<String> {
         let last_effect = self.last_reached(|step, state| !self.is_without_effect(step, state));
         let setback = self.last_setback(last_effect)?;
         let was_open = |it: &StepState| it.reached_with < setback && it.progress.attempts > 0;
-        let step = retried.steps.iter().find(|step| was_open(&self.steps[*step]))?;
+        let step = retried.iter().find(|step| was_open(&self.steps[*step]))?;
         Some(format!(
             "step {step} was open when the workflow answered a failure, a timer or a signal with further steps; \
              if those have compensated it, a retry has an effect that you must undo"
