@@ -16,21 +16,18 @@ pub(crate) fn days(year: &str, month: &str, day: &str) -> Option<i64> {
 /// The days from the start of 1970 to a date.
 #[inline(always)]
 pub(crate) fn days_of(year: i64, month: i64, day: i64) -> Option<i64> {
-    const BEFORE_MONTH: [i64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
-    let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let length = match month {
-        2 => 28 + i64::from(leap),
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    };
-    if year < 1 || !(1..=12).contains(&month) || !(1..=length).contains(&day) {
+    const BEFORE_MONTH: [i64; 13] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334, 365];
+    if !(1..=9_999).contains(&year) || !(1..=12).contains(&month) {
         return None;
     }
-    // Unsigned division is faster.
+    // The dates of a column are unpredictable, so nothing branches on the month or on a leap year.
     let leap_days = |years: u32| i64::from(years / 4 - years / 100 + years / 400);
-    let years = (year - 1_970) * 365 + leap_days(year as u32 - 1) - leap_days(1_969);
-    let before_month = BEFORE_MONTH[month as usize - 1] + i64::from(leap && month > 2);
-    Some(years + before_month + day - 1)
+    let start_of = |month: i64| {
+        BEFORE_MONTH[month as usize - 1] + leap_days(year as u32 - u32::from(month <= 2))
+    };
+    let (start, end) = (start_of(month), start_of(month + 1));
+    let years = (year - 1_970) * 365 - leap_days(1_969);
+    (1..=end - start).contains(&day).then(|| years + start + day - 1)
 }
 
 /// One to four digits whose number is in the range.

@@ -5,6 +5,7 @@ use memchr::memchr_iter;
 const BLOCK: usize = 64;
 
 /// The positions of the separators, quotes and line ends of a text.
+#[derive(Clone)]
 pub(crate) struct Marks<'a> {
     text: &'a [u8],
     wanted: [u8; 2],

@@ -129,7 +129,7 @@ impl Splitter<'_> {
     fn split_row(&mut self, mut start: usize) -> Option<usize> {
         let (bytes, quote) = (self.source.as_bytes(), self.dialect.quote.byte());
         loop {
-            let mut end = self.marks.next().unwrap_or(bytes.len());
+            let mut end = self.split_usual_cells(&mut start);
             let mut mark = bytes.get(end).copied();
             if mark != quote || mark.is_none() {
                 self.add_plain(start..end);
@@ -142,6 +142,24 @@ impl Splitter<'_> {
                 return Some(end);
             }
             start = end + 1;
+        }
+    }
+
+    /// Adds the cells from `start` on that a separator ends, unless cells are trimmed. Returns the next mark.
+    ///
+    /// Most of a table passes through this loop, whose copy of the marks can stay in registers.
+    #[inline(always)]
+    fn split_usual_cells(&mut self, start: &mut usize) -> usize {
+        let (bytes, mut marks) = (self.source.as_bytes(), self.marks.clone());
+        let Dialect { separator, trims, .. } = self.dialect;
+        loop {
+            let end = marks.next().unwrap_or(bytes.len());
+            if trims || bytes.get(end) != Some(&separator) {
+                self.marks = marks;
+                return end;
+            }
+            self.found.cells.push(*start as u32..end as u32);
+            *start = end + 1;
         }
     }
 
@@ -158,7 +176,7 @@ impl Splitter<'_> {
         self.found.cells.push(start as u32..end as u32);
     }
 
-    #[inline]
+    #[inline(always)]
     fn trimmed(&self, range: Range<usize>) -> Range<usize> {
         if !self.dialect.trims {
             return range;

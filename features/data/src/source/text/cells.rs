@@ -197,6 +197,7 @@ fn boolean(cell: Cell<'_>) -> Option<bool> {
 }
 
 /// Text such as `007` is read only in a column whose type is stated.
+#[inline(always)]
 fn integer(cell: Cell<'_>) -> Option<i64> {
     match cell.value() {
         Value::Integer(whole) => Some(whole),
@@ -205,6 +206,7 @@ fn integer(cell: Cell<'_>) -> Option<i64> {
     }
 }
 
+#[inline(always)]
 fn float(cell: Cell<'_>) -> Option<f64> {
     match cell.value() {
         Value::Float(number) => Some(number),
@@ -215,6 +217,7 @@ fn float(cell: Cell<'_>) -> Option<f64> {
     }
 }
 
+#[inline(always)]
 fn date(cell: Cell<'_>) -> Option<i32> {
     match cell.value() {
         Value::Date(days) => Some(days),

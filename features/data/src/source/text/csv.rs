@@ -8,7 +8,7 @@ use arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions, StructArray, n
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{DataType, Field, Fields, Schema, SchemaRef};
 use mobula_actors::Fault;
-use mobula_tables::{Grid, Notation, Options, Row, Segment, Segments, Table, TableError};
+use mobula_tables::{Cell, Grid, Notation, Options, Row, Segment, Segments, Table, TableError};
 
 use super::cells::{self, Kinds};
 use super::compression::Content;
@@ -101,7 +101,7 @@ impl Inspector for Typer<'_> {
             kinds.add(grid.column(position, 0..grid.count()));
         }
         found.empty_rows += grid.empty_rows();
-        if found.spaced_row.is_none() && !self.stated.states_trim {
+        if found.spaced_row.is_none() && !self.stated.states_trim && may_be_spaced(&grid, head) {
             let row = rows.clone().find(is_spaced);
             found.spaced_row = row.map(|row| row.cells().map(|it| it.raw().into()).collect());
         }
@@ -161,6 +161,12 @@ fn schema(
         columns::index_of(&schema, name).map_err(in_first)?;
     }
     Ok((columns::planned(&schema).map_err(in_first)?, notes))
+}
+
+/// Rules out most segments by their second column, which is far cheaper than a look at each row.
+fn may_be_spaced(grid: &Grid, head: &Head) -> bool {
+    let fits = |cell: Cell<'_>| cell.raw().bytes().next().is_none_or(|first| first == b' ');
+    head.positions.len() > 1 && grid.column(1, 0..grid.count()).any(fits)
 }
 
 /// Whether each cell that follows a separator begins with a space, unless it is empty.
