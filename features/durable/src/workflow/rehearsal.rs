@@ -15,6 +15,7 @@ use mobula_node::check::{Effect, Finding};
 use super::driver::Workflows;
 use super::execution::Execution;
 use super::history::History;
+#[cfg(feature = "schedules")]
 use super::native::ITS_INPUT;
 use crate::codec::Name;
 use crate::context::Context;

@@ -20,6 +20,10 @@ pub(crate) struct Columns {
 }
 
 pub(crate) struct Column {
+    #[cfg_attr(
+        not(feature = "python"),
+        expect(dead_code, reason = "only Python declares columns")
+    )]
     pub(crate) name: String,
     /// Its name and how it is computed, as in `total=sum(amount)`.
     pub(crate) text: String,

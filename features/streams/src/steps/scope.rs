@@ -20,7 +20,6 @@ pub(crate) struct Scope {
     #[cfg_attr(not(feature = "serve"), expect(dead_code, reason = "only `ask` needs it"))]
     pub(crate) node: WeakNode,
     /// The Python process of this thread, once a step has needed it.
-    #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "steps in Rust need none"))]
     pub(crate) process: Option<Box<dyn Any + Send>>,
     #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "the site watches Rust"))]
     pub(crate) deadline: Option<Duration>,
