@@ -180,7 +180,13 @@ class Versions(TestCase):
 
     def test_a_module_with_a_computed_name_is_reported_once(self):
         source = """
-            import importlib
+            import importlib, os, sys
+
+            folder = os.path.join(os.path.dirname(__file__), "models")
+            os.makedirs(folder, exist_ok=True)
+            open(os.path.join(folder, "model.py"), "a").close()
+            sys.path.append(folder)
+            import model
 
             class App:
                 def rate(self, country: str):

@@ -111,11 +111,8 @@ impl<'a> Job<'a> {
             })
         };
         let arguments = Vec::from_iter(std::env::args_os().skip(1));
-        let paths = arguments.iter().filter_map(|it| it.to_str()).map(|it| {
-            it.strip_prefix('-')
-                .and_then(|flag| flag.split_once('='))
-                .map_or(it, |(_, value)| value)
-        });
+        let paths = arguments.iter().filter_map(|it| it.to_str());
+        let paths = paths.flat_map(|it| [it, it.split_once('=').unwrap_or_default().1]);
         let changed = Vec::from_iter(paths.filter(has_changed));
         if !changed.is_empty() && output.has_parts(first)? {
             findings.borrow_mut().notes.extend(changed.iter().map(|path| format!(

@@ -26,9 +26,10 @@ async fn run(
 async fn a_changed_file_in_the_arguments_of_the_program_is_noted() {
     let folder = Folder::new();
     let Ok(model) = std::env::var("NAMED_MODEL") else {
-        let model = folder.write("model", "old");
+        let model = folder.write("model=1", "old");
         let mut again = Command::new(std::env::current_exe().unwrap());
         again.arg("a_changed_file_in_the_arguments").arg(format!("--skip={}", model.display()));
+        again.arg("--skip").arg(&model);
         let output = again.env("NAMED_MODEL", model).output().unwrap();
         return assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
     };
@@ -41,7 +42,9 @@ async fn a_changed_file_in_the_arguments_of_the_program_is_noted() {
     while modified(model.as_ref()) <= modified(&folder.path("out/_plan.json")) {
         fs::write(&model, "new").unwrap();
     }
-    assert!(notes(|job| job).await[0].starts_with(&format!("{model} has changed")));
+    let noted = notes(|job| job).await;
+    let changed = format!("{model} has changed");
+    assert_eq!(noted.iter().filter(|it| it.starts_with(&changed)).count(), 2, "{noted:?}");
     assert_eq!(notes(Job::overwrite).await, [""; 0]);
 }
 

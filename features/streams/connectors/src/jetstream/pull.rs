@@ -162,8 +162,8 @@ impl Puller {
     /// Fails if a sequence number lies outside of the stream, unless that loss is acceptable.
     fn check(&mut self, stream: &Info, needed: Option<u64>) -> Result<(), Fault> {
         self.identity = Some(identify(stream, self.identity.as_deref())?);
-        let overwrites =
-            stream.config.max_messages_per_subject > 0 && stream.state.deleted_count > Some(0);
+        let overwrites = stream.config.max_messages_per_subject > 0
+            && stream.state.messages < stream.state.last_sequence;
         if overwrites && self.settings.get("subject").is_some() {
             self.warnings.push(OVERWRITES.into());
         }
