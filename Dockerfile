@@ -3,7 +3,7 @@
 ARG PYTHON=3.12
 # The base images, for a mirror or for one with CUDA. The last two need `pip` and `python3` of the same version, and the
 # last needs `apt-get` and a C library that is at least as new as that of the one before.
-ARG RUST_IMAGE=docker.io/library/rust:1.95-bookworm
+ARG RUST_IMAGE=docker.io/library/rust:1.100-bookworm
 ARG BUILD_IMAGE=docker.io/library/python:${PYTHON}-bookworm
 ARG BASE_IMAGE=docker.io/library/python:${PYTHON}-slim-bookworm
 

@@ -30,7 +30,7 @@ jobs:
     timeout-minutes: 300
     # The same container as in tests.yml, for the same reasons.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged --shm-size 4g
     steps:
       - uses: actions/checkout@v5
@@ -49,6 +49,10 @@ jobs:
             ${{ contains(fromJSON('["agents", "training", "pytorch", "ray", "operating", "llm", "kubernetes"]'), matrix.part)
             && 'features' || matrix.part }}
           cache-on-failure: true
+      - if: matrix.part == 'clouds'
+        uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - name: Check out Ray's tests and guides
         if: matrix.part == 'ray'
         uses: actions/checkout@v5

@@ -19,7 +19,7 @@ jobs:
     # As root on Debian, `.ci/run` installs the servers that the tests use. The tests of network faults
     # create namespaces, and others need an init process that reaps orphans.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged --shm-size 4g
     steps:
       - uses: actions/checkout@v5

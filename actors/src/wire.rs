@@ -27,6 +27,7 @@ mod offline;
 mod outgoing;
 mod payload;
 mod positional;
+mod postcard_errors;
 mod shape;
 #[doc(hidden)]
 pub mod stored;
@@ -74,6 +75,8 @@ pub use crate::wire::encoding::{encode, encode_cold, pass_on, when_sent, when_wi
 pub use crate::wire::outgoing::Outgoing;
 pub(crate) use crate::wire::outgoing::Rollback;
 pub use crate::wire::payload::Payload;
+#[doc(hidden)]
+pub use crate::wire::postcard_errors::{why_unreadable, why_unwritable};
 pub use crate::wire::shape::{Fit, Misfit, SHAPE_BYTES_MAX, Shape};
 pub use crate::wire::trace::INSTEAD;
 pub(crate) use crate::wire::trace::{ACTOR_REF, REPLY, made_up_reference, note_skipped};

@@ -105,15 +105,15 @@ impl Linear {
     }
 
     pub fn classify(&self, images: Array) -> Vec<u8> {
-        images.data.0.chunks_exact(PIXELS).map(|image| self.digit(image)).collect()
+        images.data.0.as_chunks::<PIXELS>().0.iter().map(|image| self.digit(image)).collect()
     }
 
     fn digit(&self, image: &[u8]) -> u8 {
-        let score = |(weights, intercept): (&[f64], &f64)| {
+        let score = |(weights, intercept): (&[f64; PIXELS], &f64)| {
             let terms = weights.iter().zip(image).map(|(weight, pixel)| weight * f64::from(*pixel));
             terms.sum::<f64>() + intercept
         };
-        let scores = self.coefficients.chunks_exact(PIXELS).zip(&self.intercepts).map(score);
+        let scores = self.coefficients.as_chunks().0.iter().zip(&self.intercepts).map(score);
         let best = scores.enumerate().max_by(|(_, one), (_, other)| one.total_cmp(other));
         best.map_or(0, |(digit, _)| digit as u8)
     }

@@ -59,7 +59,7 @@ impl Embedder {
 
     fn through_layers(&mut self, texts: &[Grams]) -> Result<Vec<Vec<f32>>, DeviceError> {
         let mut counts = vec![0.0_f32; texts.len() * BUCKETS];
-        for (row, grams) in counts.chunks_exact_mut(BUCKETS).zip(texts) {
+        for (row, grams) in counts.as_chunks_mut::<BUCKETS>().0.iter_mut().zip(texts) {
             grams.iter().for_each(|&(bucket, count)| row[bucket as usize] = count);
         }
         let counts = self.queue.upload([texts.len(), BUCKETS], &counts)?;
@@ -69,6 +69,6 @@ impl Embedder {
         let hidden = self.queue.upload([texts.len(), HIDDEN], &hidden)?;
         let outputs = self.queue.product(&hidden, &self.second)?;
         let outputs = self.queue.read::<f64>(&outputs, 0..texts.len())?;
-        Ok(outputs.chunks_exact(OUTPUTS).map(normalised).collect())
+        Ok(outputs.as_chunks::<OUTPUTS>().0.iter().map(|it| normalised(it)).collect())
     }
 }

@@ -46,7 +46,7 @@ fn shop() -> SupervisorSpec {
 }
 
 async fn place_orders(shop: Tree) {
-    for number in 1.. {
+    for number in 1..u64::MAX {
         let cart = format!("carts/cart-{}", number % CARTS);
         for child in [&cart, "payments", "mailer"].into_iter().filter_map(|id| shop.child(id)) {
             // An order is dropped if the mailbox is full, as the mailer's soon is.

@@ -98,7 +98,7 @@ impl Actor for Summer {
 
     fn checkpoint(&self) -> Option<Result<Bytes, Fault>> {
         let sum = self.queue.read::<f64>(&self.sum, 0..1);
-        Some(sum.map_err(Fault::from).and_then(|sum| Ok(postcard::to_allocvec(&sum[0])?.into())))
+        Some(sum.map_err(Fault::from).and_then(|sum| Ok(postcard::to_vec(&sum[0])?.into())))
     }
 }
 

@@ -109,7 +109,7 @@ impl Load {
         let (told, ends) = watch::channel(Ends::default());
         let there = to.clone();
         let task = tokio::spawn(async move {
-            for number in 1.. {
+            for number in 1..CALLS {
                 let cast = there.cast(Msg::Note(number)).is_ok();
                 let began = Instant::now();
                 let call = there.call(|reply| Msg::NoteAsk(CALLS + number, reply));

@@ -108,7 +108,7 @@ impl Actor for Hand {
     }
 
     fn checkpoint(&self) -> Option<Result<bytes::Bytes, Fault>> {
-        Some(Ok(postcard::to_allocvec(&self.n).unwrap().into()))
+        Some(Ok(postcard::to_vec(&self.n).unwrap().into()))
     }
 }
 

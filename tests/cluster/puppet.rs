@@ -174,7 +174,7 @@ impl Actor for Puppet {
     }
 
     fn checkpoint(&self) -> Option<Result<bytes::Bytes, Fault>> {
-        Some(postcard::to_allocvec(&self.notes).map(Into::into).map_err(Fault::from))
+        Some(postcard::to_vec(&self.notes).map(Into::into).map_err(Fault::from))
     }
 }
 

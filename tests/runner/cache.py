@@ -14,7 +14,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Container, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -24,8 +24,6 @@ USERS_CACHES = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
 CACHE = Path(os.environ.get("MOBULA_TEST_CACHE") or USERS_CACHES / "mobula-tests").resolve()
 #: The folders within a target folder in which the checks build.
 PROFILES = ("debug", "loom/release")
-#: Cargo names the files of a unit of compilation `NAME-HASH` in these folders.
-UNIT_FOLDERS = (".fingerprint", "build", "deps")
 
 
 def restore(target: Path = TARGET) -> None:
@@ -58,26 +56,25 @@ def folder_of_toolchain() -> Path:
 
 
 def libraries_in(profile: Path) -> dict[str, int]:
-    """Returns when each unit of a package from a registry was finished, by the hash of the unit."""
+    """Returns when each unit of a package from a registry was finished, by its folder `build/NAME/HASH`."""
     lock_file = (ROOT / "Cargo.lock").read_text()
     packages = set(re.findall(r'name = "(.+)"\nversion = .+\nsource = "registry', lock_file))
-    units = {file: file.parent.name.rpartition("-") for file in profile.glob(".fingerprint/*/*.json")}
     return {
-        unit: file.stat().st_mtime_ns for file, (package, _, unit) in units.items() if package in packages
+        str(file.parents[1].relative_to(profile)): file.stat().st_mtime_ns
+        for file in profile.glob("build/*/*/fingerprint/*.json")
+        if file.parents[2].name in packages
     }
 
 
-def replace(destination: Path, source: Path, units: Container[str]) -> None:
+def replace(destination: Path, source: Path, units: Iterable[str]) -> None:
     """Replaces a folder as a whole, since each library fits only the builds of those that it has used."""
     partial = destination.with_name(f"{destination.name}.partial")
     shutil.rmtree(partial, ignore_errors=True)
     try:
-        for folder in UNIT_FOLDERS:
-            (partial / folder).mkdir(parents=True)
-            entries = [it for it in source.glob(f"{folder}/*") if it.stem.rpartition("-")[2] in units]
-            if entries:
-                # Cargo compares the times of these files, so they are preserved.
-                subprocess.run(["cp", "-PpR", *entries, partial / folder], check=True)
+        partial.mkdir(parents=True)
+        for unit in units:
+            # Cargo compares the times of these files, which this preserves.
+            shutil.copytree(source / unit, partial / unit, symlinks=True)
         shutil.rmtree(destination, ignore_errors=True)
         partial.rename(destination)
     finally:
@@ -98,8 +95,8 @@ def failures_as_warnings() -> Iterator[None]:
     """Without the cache, as in a home folder that is full or cannot be written, builds only take longer."""
     try:
         yield
-    except (OSError, subprocess.CalledProcessError) as error:
-        cause = error if isinstance(error, OSError) else "copying has failed"
+    except OSError as error:
+        cause = "copying has failed" if isinstance(error, shutil.Error) else error
         print(f"warning: the cache in {CACHE} is not used: {cause}", file=sys.stderr)
 
 

@@ -59,8 +59,8 @@ class Selecting(unittest.TestCase):
 
 
 class Caching(unittest.TestCase):
-    LIBRARY = (".fingerprint/serde-1a/lib-serde.json", "build/serde-1a/output", "deps/libserde-1a.rlib")
-    OWN = (".fingerprint/mobula-net-2b/lib-mobula_net.json", "deps/libmobula_net-2b.rlib", "mobula")
+    LIBRARY = ("build/serde/1a/fingerprint/lib-serde.json", "build/serde/1a/out/libserde-1a.rlib")
+    OWN = ("build/mobula-net/2b/fingerprint/lib-mobula_net.json", "build/mobula-net/2b/out/lib.rlib", "mobula")
 
     def setUp(self) -> None:
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))

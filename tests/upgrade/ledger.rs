@@ -57,7 +57,8 @@ macro_rules! version {
                 }
 
                 fn checkpoint(&self) -> Option<Result<bytes::Bytes, Fault>> {
-                    Some(postcard::to_allocvec(&self.0).map(Into::into).map_err(Fault::from))
+                    let encoded = postcard::to_slice(&self.0, &mut [0; 64]).map(|it| it.to_vec().into());
+                    Some(encoded.map_err(Fault::from))
                 }
             }
 

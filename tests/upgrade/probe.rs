@@ -49,7 +49,9 @@ impl Actor for Counter {
     }
 
     fn checkpoint(&self) -> Option<Result<bytes::Bytes, Fault>> {
-        Some(postcard::to_allocvec(&self.0).map(Into::into).map_err(Fault::from))
+        // The releases have postcard 1, which shares only this function with postcard 2.
+        let encoded = postcard::to_slice(&self.0, &mut [0; 16]).map(|it| it.to_vec().into());
+        Some(encoded.map_err(Fault::from))
     }
 }
 

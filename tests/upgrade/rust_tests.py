@@ -30,6 +30,8 @@ from runner.main import JOBS, jobs_of, show, urgency  # noqa: E402
 FOLDER = TARGET / "upgrade" / "rust"
 #: The files that come from the release. The manifests of the crates are those of the checkout.
 OF_THE_RELEASE = re.compile(r"(?!.*Cargo\.(toml|lock)$)((?!src/)[^/]+/)*?(tests|examples|docs|rigs)/")
+#: These two look for files in the target folder, whose layout depends on the version of Cargo.
+OF_THE_TOOLCHAIN = ("tests/cluster/methods/compiler.rs", "tests/gpu/src/tests.rs")
 #: These two read the source and call the private decoders.
 PRIVATE = ("tidy", "corpus")
 PUBLIC = tiers.Tier(
@@ -62,7 +64,11 @@ def overlay() -> Path:
     with tempfile.TemporaryDirectory() as folder:
         unpack(PREVIOUS, release := Path(folder))
         names = [str(file.relative_to(release)) for file in release.rglob("*")]
-        copy(release, list(filter(OF_THE_RELEASE.match, names)), root)
+        names = [name for name in names if OF_THE_RELEASE.match(name) and name not in OF_THE_TOOLCHAIN]
+        copy(release, names, root)
+    # A user's program has a postcard of its own. These tests get that of the checkout, which is newer.
+    for file in (root / name for name in names if name.endswith((".rs", ".md"))):
+        file.write_text(file.read_text().replace("postcard::to_allocvec", "postcard::to_vec"))
     return root
 
 

@@ -45,7 +45,8 @@ class Version:
     def compile(self, source: Path, program: Path) -> subprocess.CompletedProcess[str]:
         """Compiles a Rust file with a `main`. In a package of its own, it would compile Mobula again."""
         command = ["rustc", "--edition=2024", "--cap-lints=allow", str(source), "-o", str(program)]
-        command.append(f"-Ldependency={self.program.with_name('deps')}")
+        folders = {Path(file).parent for unit in self.units for file in unit.get("filenames", ())}
+        command += [f"-Ldependency={folder}" for folder in folders]
         command += [f"-L{path}" for unit in self.units for path in unit.get("linked_paths", ())]
         for name in CRATES:
             builds = [

@@ -118,7 +118,7 @@ impl Actor {
 }
 
 fn name_of(block: &ItemImpl) -> Result<Ident> {
-    if let Some((_, path, _)) = &block.trait_ {
+    if let Some((path, _)) = &block.trait_ {
         return Err(Error::new_spanned(
             path,
             "`#[mobula::actor]` belongs on an `impl` block without a trait",

@@ -125,7 +125,7 @@ impl CreditLine {
     fn change(&self, how: impl Fn(State) -> Option<State>) -> Result<State, State> {
         let how = |word| how(State::unpack(word)).map(State::pack);
         self.0
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, how)
+            .try_update(Ordering::AcqRel, Ordering::Acquire, how)
             .map(State::unpack)
             .map_err(State::unpack)
     }

@@ -14,7 +14,8 @@ use super::analysis::{Sampler, sample};
 use super::erased::Decode;
 use super::named::{self, Target};
 use super::offline::Offline;
-use super::trace::{described, trace};
+use super::postcard_errors::unreadable;
+use super::trace::trace;
 use super::trial::Trial;
 use super::{CARRIER, CallId, OUTSIDE, Payloads, Protocol, Shape, Wire, discarding, positional};
 use crate::carrier::{Carrier, InboundMessage};
@@ -345,7 +346,8 @@ impl<'a> Slot<'a> {
 impl<T: DeserializeOwned> DecodeHot for Option<T> {
     fn read_postcard(&mut self, head: &[u8]) -> Result<(), String> {
         let mut deserializer = postcard::Deserializer::from_bytes(head);
-        *self = Some(T::deserialize(&mut deserializer).map_err(described::<T>)?);
+        let value = T::deserialize(&mut deserializer);
+        *self = Some(value.map_err(|error| unreadable(std::any::type_name::<T>(), error))?);
         match deserializer.finalize().map_or(0, <[u8]>::len) {
             0 => Ok(()),
             extra => {

@@ -345,15 +345,6 @@ fn write(
     })
 }
 
-pub(super) struct Append<'a>(pub(super) &'a mut Vec<u8>);
-
-impl Extend<u8> for Append<'_> {
-    #[inline]
-    fn extend<I: IntoIterator<Item = u8>>(&mut self, bytes: I) {
-        self.0.extend(bytes);
-    }
-}
-
 /// Runs `body` with the context of the message that is being encoded. Returns the text of its refusal.
 #[inline]
 pub(crate) fn with_encoding<R>(

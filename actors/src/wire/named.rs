@@ -31,7 +31,6 @@ pub(super) use self::reader::{Label, Target, labels, read};
 pub(super) use self::samples::{extremes, places_of_replies};
 pub(super) use self::tree::Tree;
 pub(super) use self::writer::write;
-use super::encoding::Append;
 use super::erased::{Error, Token};
 use super::positional::{take, take_value};
 
@@ -227,7 +226,7 @@ fn count(rest: &mut &[u8]) -> Option<usize> {
 
 fn append(bytes: &mut Vec<u8>, value: impl Serialize) {
     // Numbers and texts can always be written to memory.
-    let _ = postcard::to_extend(&value, Append(bytes));
+    let _ = postcard::to_extend(&value, bytes);
 }
 
 #[cold]

@@ -12,10 +12,9 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 pub(super) use self::hot::Hot;
-use super::encoding::Append;
 use super::erased::{Asked, Decode, Encode, Error, Part, Sink, Source, Token};
 use super::named::skipped;
-use super::trace::described_as;
+use super::postcard_errors::{ReadError, WriteError, unreadable, unwritable};
 
 /// Appends a value of the type `name` to `bytes`.
 pub(super) fn write(name: &str, value: &dyn Encode, bytes: &mut Vec<u8>) -> Result<(), String> {
@@ -33,7 +32,7 @@ pub(super) fn read(name: &str, bytes: &[u8], value: &mut dyn Decode) -> Result<(
 pub(super) fn take_value<'de>(
     name: &str,
     rest: &mut &'de [u8],
-) -> Option<Result<Token<'de>, postcard::Error>> {
+) -> Option<Result<Token<'de>, ReadError>> {
     Some(match name {
         "u8" => take(rest).map(Token::U8),
         "u16" => take(rest).map(Token::U16),
@@ -56,7 +55,7 @@ pub(super) fn take_value<'de>(
     })
 }
 
-pub(super) fn take<'de, T: Deserialize<'de>>(rest: &mut &'de [u8]) -> Result<T, postcard::Error> {
+pub(super) fn take<'de, T: Deserialize<'de>>(rest: &mut &'de [u8]) -> Result<T, ReadError> {
     let value;
     (value, *rest) = postcard::take_from_bytes(rest)?;
     Ok(value)
@@ -74,11 +73,11 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn append(&mut self, value: impl Serialize) -> Result<(), postcard::Error> {
-        postcard::to_extend(&value, Append(self.bytes)).map(drop)
+    fn append(&mut self, value: impl Serialize) -> Result<(), WriteError> {
+        postcard::to_extend(&value, self.bytes)
     }
 
-    fn value(&mut self, value: Token<'_>) -> Result<(), postcard::Error> {
+    fn value(&mut self, value: Token<'_>) -> Result<(), WriteError> {
         match value {
             Token::Bool(value) => self.append(value),
             Token::U8(value) => self.append(value),
@@ -114,7 +113,7 @@ impl Sink for Writer<'_> {
             | Part::TupleVariant(variant, _)
             | Part::StructVariant(variant, _) => self.append(variant.number),
             Part::Seq(Some(len)) | Part::MaybeBytes(len) | Part::Map(Some(len)) => self.append(len),
-            Part::Seq(None) | Part::Map(None) => Err(postcard::Error::SerializeSeqLengthUnknown),
+            Part::Seq(None) | Part::Map(None) => Err(WriteError::SeqLengthUnknown),
             Part::SkippedField(field) => return Err(skipped(field)),
             Part::UnitStruct
             | Part::NewtypeStruct(_)
@@ -124,7 +123,7 @@ impl Sink for Writer<'_> {
             | Part::FieldsEnd
             | Part::ElementsEnd(_) => Ok(()),
         };
-        written.map_err(|error| Error::new(&described_as(self.name, error)))
+        written.map_err(|error| Error::new(&unwritable(self.name, error)))
     }
 
     fn byte(&mut self, byte: u8) -> Result<(), Error> {
@@ -143,12 +142,12 @@ struct Reader<'de> {
 }
 
 impl<'de> Reader<'de> {
-    fn token(&mut self, asked: Asked) -> Result<Token<'de>, postcard::Error> {
+    fn token(&mut self, asked: Asked) -> Result<Token<'de>, ReadError> {
         let rest = &mut self.rest;
         let (parts, token) = match asked {
-            Asked::Any | Asked::Identifier => return Err(postcard::Error::WontImplement),
+            Asked::Any | Asked::Identifier => return Err(ReadError::UnsupportedDeserAny),
             Asked::Value(name, _) => {
-                return take_value(name, rest).unwrap_or(Err(postcard::Error::WontImplement));
+                return take_value(name, rest).unwrap_or(Err(ReadError::UnsupportedDeserAny));
             }
             Asked::Text => return take(rest).map(Token::Text),
             Asked::UnitStruct(_) | Asked::UnitVariant => return Ok(Token::Unit),
@@ -175,7 +174,7 @@ impl<'de> Source<'de> for Reader<'de> {
         if let Some(number) = self.variant.take() {
             return Ok(Token::U32(number));
         }
-        self.token(asked).map_err(|error| Error::new(&described_as(self.name, error)))
+        self.token(asked).map_err(|error| Error::new(&unreadable(self.name, error)))
     }
 
     fn byte(&mut self) -> Option<u8> {

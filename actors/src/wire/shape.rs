@@ -128,7 +128,7 @@ impl Shape {
     /// unknown shape.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let encoded = postcard::to_allocvec(&self.0).ok();
+        let encoded = postcard::to_vec(&self.0).ok();
         let encoded = encoded.filter(|bytes| bytes.len() <= SHAPE_BYTES_MAX);
         encoded.unwrap_or_else(|| Self::unknown().encode())
     }
@@ -328,9 +328,9 @@ mod tests {
             deep(DEPTH_MAX + 1),
         ];
         for nodes in none {
-            assert_eq!(Shape::decode(&postcard::to_allocvec(&nodes).unwrap()), None, "{nodes:?}");
+            assert_eq!(Shape::decode(&postcard::to_vec(&nodes).unwrap()), None, "{nodes:?}");
         }
-        assert!(Shape::decode(&postcard::to_allocvec(&deep(DEPTH_MAX)).unwrap()).is_some());
+        assert!(Shape::decode(&postcard::to_vec(&deep(DEPTH_MAX)).unwrap()).is_some());
         let mut padded = Shape::unknown().encode();
         padded.push(0);
         assert_eq!(Shape::decode(&padded), None);

@@ -26,7 +26,7 @@ use serde::de::DeserializeOwned;
 
 use self::obstacles::Asks;
 pub use self::obstacles::INSTEAD;
-pub(crate) use self::obstacles::{described, described_as, note_skipped, obstacles};
+pub(crate) use self::obstacles::{note_skipped, obstacles};
 pub(super) use self::walker::SAMPLES;
 use self::walker::Walker;
 use super::decoding::outside_decoding;

@@ -12,7 +12,7 @@ use crate::puppet::{Event, Msg, Script, next};
 use crate::runs::Nursery;
 
 pub(crate) fn sum_in_postcard(sum: u32) -> Option<Result<Bytes, Fault>> {
-    Some(postcard::to_allocvec(&sum).map(Bytes::from).map_err(Fault::from))
+    Some(postcard::to_vec(&sum).map(Bytes::from).map_err(Fault::from))
 }
 
 pub(crate) async fn keeper(checkpoint: fn(u32) -> Option<Result<Bytes, Fault>>) -> Nursery {

@@ -87,10 +87,7 @@ fn a_cycle_travels_as_the_deadline_that_earlier_releases_know() {
         [Lost::Deadline, Lost::Dropped, Lost::Disconnected, Lost::Undecodable("why".into())];
     let pairs = others.map(|lost| (lost.clone(), lost));
     for (sent, received) in [(Lost::Cycle("x".into()), Lost::Deadline)].into_iter().chain(pairs) {
-        assert_eq!(
-            postcard::from_bytes(&postcard::to_allocvec(&sent).unwrap()),
-            Ok(received.clone())
-        );
+        assert_eq!(postcard::from_bytes(&postcard::to_vec(&sent).unwrap()), Ok(received.clone()));
         assert_eq!(
             rmp_serde::from_slice::<Lost>(&rmp_serde::to_vec(&sent).unwrap()).unwrap(),
             received

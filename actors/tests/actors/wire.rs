@@ -278,7 +278,7 @@ async fn a_type_that_panics_while_it_is_encoded_leaves_nothing_registered() {
     assert!(std::panic::catch_unwind(encoding).is_err());
     assert_eq!(here.pending_calls(), 0);
     // Outside a message, nothing can be encoded anymore.
-    assert!(postcard::to_allocvec(&bad.0).is_err());
+    assert!(postcard::to_vec(&bad.0).is_err());
     bad.0.send(3);
     assert_eq!(soon(waiting).await.unwrap(), Ok(3));
 }

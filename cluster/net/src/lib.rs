@@ -262,11 +262,10 @@ impl Net {
     /// Whether this node looks for peers on the local network.
     #[must_use]
     pub fn has_mdns(&self) -> bool {
-        #[cfg(feature = "mdns")]
-        if self.mdns.is_some() {
-            return true;
+        cfg_select! {
+            feature = "mdns" => self.mdns.is_some(),
+            _ => false,
         }
-        false
     }
 
     /// Dials a few of the wanted peers that mDNS has found, each at growing intervals.

@@ -3,7 +3,7 @@
 use serde::{Deserializer, Serialize, Serializer, de, ser};
 
 pub fn serialize<S: Serializer>(value: &impl Serialize, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_bytes(&postcard::to_allocvec(value).map_err(ser::Error::custom)?)
+    to.serialize_bytes(&postcard::to_vec(value).map_err(ser::Error::custom)?)
 }
 
 pub fn deserialize<'a, D: Deserializer<'a>, T: de::DeserializeOwned>(

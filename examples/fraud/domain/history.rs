@@ -114,7 +114,7 @@ mod tests {
     // H-1
     #[test]
     fn the_size_does_not_grow_with_the_ratings() {
-        let size = |history: &History| postcard::to_allocvec(history).unwrap().len();
+        let size = |history: &History| postcard::to_vec(history).unwrap().len();
         let mut history = History::default();
         let at_most = size(&history) + 64;
         for at in 0..10_000 {
@@ -130,7 +130,7 @@ mod tests {
         for at in 0_i8..100 {
             apply_received(&mut history, &event(at % 11, f64::from(at) * 1e5 + 0.1));
         }
-        let bytes = postcard::to_allocvec(&history).unwrap();
+        let bytes = postcard::to_vec(&history).unwrap();
         assert_eq!(postcard::from_bytes::<History>(&bytes).unwrap(), history);
     }
 }

@@ -160,7 +160,7 @@ mod tests {
     fn a_restored_model_goes_on_bit_for_bit() {
         let (mut model, rows) = (Model::default(), rows(10 * WINDOW));
         rows[..5 * WINDOW].chunks(WINDOW).for_each(|window| drop(score(&mut model, window)));
-        let bytes = postcard::to_allocvec(&model).unwrap();
+        let bytes = postcard::to_vec(&model).unwrap();
         let mut restored: Model = postcard::from_bytes(&bytes).unwrap();
         for window in rows[5 * WINDOW..].chunks(WINDOW) {
             assert_eq!(score(&mut model, window), score(&mut restored, window));

@@ -99,6 +99,6 @@ async fn report(scorer: &ActorRef<ScorerMsg>) -> Result<(), Fault> {
             return hosts::tell(&Progress::Done);
         }
         from += verdicts.len();
-        hosts::tell(&Progress::Verdicts(postcard::to_allocvec(&verdicts)?))?;
+        hosts::tell(&Progress::Verdicts(postcard::to_vec(&verdicts)?))?;
     }
 }

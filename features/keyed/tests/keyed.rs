@@ -60,7 +60,7 @@ impl Actor for Note {
     }
 
     fn checkpoint(&self) -> Option<Result<Bytes, Fault>> {
-        Some(postcard::to_allocvec(&self.0).map(Bytes::from).map_err(Fault::from))
+        Some(postcard::to_vec(&self.0).map(Bytes::from).map_err(Fault::from))
     }
 }
 

@@ -96,7 +96,7 @@ impl Source {
 impl Survey<'_> {
     /// Returns the answers of all nodes. A node that fails to answer is not asked again.
     pub(crate) async fn ask<T: DeserializeOwned>(&self, query: Query) -> Vec<(NodeId, T)> {
-        let query = postcard::to_allocvec(&query).unwrap_or_default();
+        let query = postcard::to_vec(&query).unwrap_or_default();
         let answers: Vec<_> = self.nodes.iter().map(|node| self.ask_one(node, &query)).collect();
         join_all(answers).await.into_iter().flatten().collect()
     }

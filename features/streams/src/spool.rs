@@ -95,6 +95,6 @@ mod tests {
         let pieces = contents.each_ref().map(|bytes| spool.add(bytes));
         drop(spool);
         assert!(matches!(pieces, [Piece::Held(_), Piece::Spooled { .. }, Piece::Spooled { .. }]));
-        assert!(postcard::to_allocvec(&pieces) == postcard::to_allocvec(&contents));
+        assert!(postcard::to_vec(&pieces) == postcard::to_vec(&contents));
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::Wire;
+use mobula_actors::wire::{why_unreadable, why_unwritable};
 use mobula_resources::store::{ObjectError, ObjectRef, SMALL_BYTES_MAX, Secret, Store};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -100,7 +101,7 @@ pub(crate) fn encode<T: Wire>(value: T) -> Result<Bytes, TaskError> {
     if let Some(bytes) = (&value as &dyn Any).downcast_ref::<Bytes>() {
         return Ok(bytes.clone());
     }
-    postcard::to_allocvec(&value).map(Bytes::from).map_err(|why| {
+    postcard::to_vec(&value).map(Bytes::from).map_err(why_unwritable).map_err(|why| {
         TaskError::Encoding(format!(
             "cannot encode {}: {why}; values of placed tasks cannot contain references or replies",
             type_name::<T>()
@@ -116,7 +117,7 @@ pub(crate) fn decode<T: Wire>(bytes: &Bytes) -> Result<T, TaskError> {
     let why = match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => return Ok(value),
         Ok((_, rest)) => format!("{} bytes are left over", rest.len()),
-        Err(why) => why.to_string(),
+        Err(why) => why_unreadable(why).to_owned(),
     };
     Err(TaskError::Encoding(format!(
         "cannot decode {}: {why}; change the version in a task's name when its types change",

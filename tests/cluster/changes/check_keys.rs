@@ -170,7 +170,7 @@ async fn it_reads_what_an_earlier_version_has_stored_for_a_sleeping_key() {
 
     let observer = cluster.member().join(node.addresses()).observe(PATIENCE).await.unwrap();
     let outlines = observer.outlines(PATIENCE).await.unwrap();
-    let sent = postcard::to_allocvec(&outlines).unwrap();
+    let sent = postcard::to_vec(&outlines).unwrap();
     let sent = String::from_utf8_lossy(&sent);
     assert!(sent.contains("items") && !sent.contains("secret") && !sent.contains("2024"));
 

@@ -41,7 +41,11 @@ macro_rules! version {
 
 version!(old, charge(cents: u64, seats: u64, code: String), PlanMsg::Charge(4_900, 2, "x".into()));
 version!(reordered, #[serde(alias = "Charge")] bill(code: String, seats: u64, cents: u64), PlanMsg::Bill("x".into(), 2, 4_900));
-version!(renamed, charge(price: u64, seats: u64, code: String), PlanMsg::Charge(4_900, 2, "x".into()));
+version!(
+    renamed,
+    charge(price: u64, seats: u64, code: String),
+    PlanMsg::Charge(4_900, 2, "x".into())
+);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn they_keep_their_values_when_a_deploy_reorders_or_renames_them() {

@@ -49,7 +49,6 @@ fn check(name: &str) {
 
 /// Returns the errors and warnings by their lines.
 fn errors(program: &Path) -> BTreeMap<usize, Vec<String>> {
-    let libraries = std::env::current_exe().unwrap().parent().unwrap().to_owned();
     let folder = tempfile::tempdir().unwrap();
     let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
     rustc.args([
@@ -59,7 +58,9 @@ fn errors(program: &Path) -> BTreeMap<usize, Vec<String>> {
         "--error-format=short",
         "-Aunused",
     ]);
-    rustc.arg("--out-dir").arg(folder.path()).arg("-L").arg(&libraries).arg(program);
+    rustc.arg("--out-dir").arg(folder.path()).arg(program);
+    let libraries = output_folders();
+    rustc.args(libraries.iter().map(|it| format!("-Ldependency={}", it.display())));
     rustc.arg(format!("--extern=mobula={}", newest_library(&libraries).display()));
     let output = String::from_utf8(rustc.output().unwrap().stderr).unwrap();
     let mut errors = BTreeMap::<_, Vec<_>>::new();
@@ -73,15 +74,23 @@ fn errors(program: &Path) -> BTreeMap<usize, Vec<String>> {
     errors
 }
 
+/// Cargo builds each library and program in a folder `build/PACKAGE/HASH/out`.
+fn output_folders() -> Vec<PathBuf> {
+    let program = std::env::current_exe().unwrap();
+    let builds = entries(program.ancestors().nth(4).unwrap()).flat_map(|it| entries(&it));
+    builds.map(|it| it.join("out")).filter(|it| it.is_dir()).collect()
+}
+
 /// There is one file for each set of features that has been built, and the newest is of today's sources.
-fn newest_library(libraries: &Path) -> PathBuf {
+fn newest_library(folders: &[PathBuf]) -> PathBuf {
     let is_library = |path: &PathBuf| {
         let file = path.file_name().unwrap().to_string_lossy();
         file.starts_with("libmobula-") && file.ends_with(".rlib")
     };
-    let files = std::fs::read_dir(libraries).unwrap().map(|entry| entry.unwrap().path());
-    files
-        .filter(is_library)
-        .max_by_key(|path| path.metadata().unwrap().modified().unwrap())
-        .unwrap()
+    let files = folders.iter().flat_map(|it| entries(it)).filter(is_library);
+    files.max_by_key(|path| path.metadata().unwrap().modified().unwrap()).unwrap()
+}
+
+fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path())
 }

@@ -32,7 +32,9 @@ pub fn emulate<F: FnOnce()>(variables: &[(&str, &str)], body: F) {
 /// If one of them fails, or there is none.
 pub fn run_tests(names: &str, variables: &[(&str, &str)]) {
     let program = std::env::current_exe().unwrap();
-    let library = program.with_file_name("libemulated_gpus.so");
+    let folders = std::env::var_os("LD_LIBRARY_PATH").unwrap_or_default();
+    let mut libraries = std::env::split_paths(&folders).map(|it| it.join("libemulated_gpus.so"));
+    let library = libraries.find(|it| it.exists()).expect("Cargo names the library's folder");
     let folder = format!("mobula-gpu-{}-{:?}", std::process::id(), std::thread::current().id());
     let folder = std::env::temp_dir().join(folder);
     std::fs::create_dir_all(&folder).unwrap();

@@ -92,7 +92,9 @@ impl Function {
         Ok(Self {
             name: signature.ident.clone(),
             is_async: signature.asyncness.is_some(),
-            consumes: signature.receiver().is_some_and(|receiver| receiver.reference.is_none()),
+            consumes: signature
+                .receiver()
+                .is_some_and(|it| !matches!(it.kind, syn::ReceiverKind::Reference(..))),
             parameters: parameters.collect::<Result<_>>()?,
             output: match &signature.output {
                 ReturnType::Default => parse_quote_spanned!(signature.ident.span()=> ()),

@@ -101,8 +101,7 @@ mod tests {
     /// wake-up.
     fn take_one(idle: &Idle, queue: &AtomicUsize) {
         let (mut sleeps, mut searching) = (false, false);
-        let take =
-            || queue.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
+        let take = || queue.try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
         block_on(poll_fn(|cx| {
             loop {
                 if std::mem::take(&mut sleeps) {

@@ -192,7 +192,7 @@ async fn a_value_of_an_old_type_is_read_as_it_was_written_or_refused() {
         let written = Dynamic(value.clone());
         let (named, positional, fingerprint) = old.stands_for_dynamic(|| {
             let fingerprint = Analysis::of::<Dynamic>(&engine()).fingerprint;
-            (stored::encode_state(&&written).unwrap(), postcard::to_allocvec(&written), fingerprint)
+            (stored::encode_state(&&written).unwrap(), postcard::to_vec(&written), fingerprint)
         });
         // Postcard cannot write a flattened struct.
         if let Ok(positional) = &positional {

@@ -8,7 +8,6 @@ use serde::ser::{
     SerializeTuple, SerializeTupleStruct, SerializeTupleVariant, Serializer,
 };
 
-use crate::wire::encoding::Append;
 use crate::wire::erased::Error;
 use crate::wire::named::skipped;
 
@@ -18,7 +17,7 @@ pub(crate) struct Hot<'a>(pub(crate) &'a mut Vec<u8>);
 impl Hot<'_> {
     #[inline(always)]
     fn put(&mut self, value: impl Serialize) -> Result<(), Error> {
-        postcard::to_extend(&value, Append(self.0)).map(drop).map_err(Error::custom)
+        postcard::to_extend(&value, self.0).map_err(Error::custom)
     }
 
     #[inline(always)]

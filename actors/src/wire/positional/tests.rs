@@ -73,7 +73,7 @@ proptest! {
     /// PZ-1.
     #[test]
     fn the_bytes_are_those_of_postcard(value in values()) {
-        let bytes = postcard::to_allocvec(&value).unwrap();
+        let bytes = postcard::to_vec(&value).unwrap();
         prop_assert_eq!(&written(&value).unwrap(), &bytes);
         let [ours, _] = read_by_both(&bytes);
         prop_assert_eq!(ours, Some(format!("{value:?}")));

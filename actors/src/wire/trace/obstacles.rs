@@ -58,24 +58,6 @@ fn obstacles_of(engine: &Engine, make: fn(&mut dyn Source<'_>) -> bool) -> Vec<S
     unreadable.into_iter().chain(skipped).collect()
 }
 
-/// The text of an error about a value of `T`.
-pub(crate) fn described<T: ?Sized>(error: postcard::Error) -> String {
-    described_as(std::any::type_name::<T>(), error)
-}
-
-pub(crate) fn described_as(name: &str, error: postcard::Error) -> String {
-    let attributes = match error {
-        postcard::Error::WontImplement => {
-            "`#[serde(untagged)]`, `#[serde(tag = ..)]` or a `serde_json::Value`"
-        }
-        postcard::Error::SerializeSeqLengthUnknown => {
-            "`#[serde(flatten)]` or a sequence of unknown length"
-        }
-        other => return other.to_string(),
-    };
-    format!("{name} contains {attributes}, which cannot be sent by position: {INSTEAD}")
-}
-
 /// Notes the fields that an artificial value leaves out.
 pub(crate) fn note_skipped(value: &dyn Encode) {
     if SKIPPED.is_set() {

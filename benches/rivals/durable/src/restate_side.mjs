@@ -12,13 +12,6 @@ const WARM_UP_MS = 2000;
 const MEASURE_MS = 3000;
 const TIMEOUT_MS = 120_000;
 
-// The SDK needs this, and Node.js has it only from version 22 on.
-Promise.withResolvers ??= () => {
-  const parts = {};
-  parts.promise = new Promise((resolve, reject) => Object.assign(parts, { resolve, reject }));
-  return parts;
-};
-
 const count = restate.workflow({
   name: "count",
   handlers: {

@@ -70,11 +70,11 @@ fn install_restate() -> Outcome<PathBuf> {
         // The only install script among these packages reports the installation.
         let mut npm = Command::new("npm");
         npm.args(["install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix", "."]);
-        npm.args(["@restatedev/restate-server@1.8.1", "@restatedev/restate-sdk@1.17.2"]);
+        npm.args(["@restatedev/restate-server@1.8.1", "@restatedev/restate-sdk@1.18.4"]);
         // Standard output is reserved for the JSON lines.
         let status = npm.current_dir(&folder).stdout(std::io::stderr()).status();
         if !status.is_ok_and(|end| end.success()) {
-            return Err("cannot install Restate: this side needs Node.js and npm".into());
+            return Err("cannot install Restate: this side needs Node.js 26 and npm".into());
         }
     }
     Ok(folder)

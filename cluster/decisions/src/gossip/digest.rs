@@ -170,7 +170,7 @@ mod tests {
         let all = [known(0, 1, 0), known(7, 127, 128), known(u32::MAX, u64::MAX, u32::MAX)];
         let digest = Digest::from_iter(all);
         assert_eq!(digest.iter().collect::<Vec<_>>(), all);
-        let bytes = postcard::to_allocvec(&digest).unwrap();
+        let bytes = postcard::to_vec(&digest).unwrap();
         assert_eq!(postcard::from_bytes::<Digest>(&bytes), Ok(digest.clone()));
         assert!(digest.is_whole(3) && !digest.is_whole(2));
     }

@@ -4,7 +4,6 @@
 //! bound is malformed, and refused as a whole (G-8).
 
 use bytes::Bytes;
-use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
 use super::digest::{Age, Digest};
@@ -194,13 +193,13 @@ pub(super) fn plain<P: Peer>(to: P, body: Body<P>) -> Output<P> {
 /// The bytes of a message; plain data into memory cannot fail, and an empty frame is refused by
 /// every receiver. Counted first, since memory that grows while it is written costs more.
 pub(super) fn encoded<T: Serialize>(value: &T) -> Vec<u8> {
-    let bytes = Vec::with_capacity(encoded_bytes(value));
-    postcard::to_extend(value, bytes).unwrap_or_default()
+    let mut bytes = Vec::with_capacity(encoded_bytes(value));
+    postcard::to_extend(value, &mut bytes).map_or_default(|()| bytes)
 }
 
 /// How many bytes [`encoded`] makes.
 pub(super) fn encoded_bytes<T: Serialize>(value: &T) -> usize {
-    postcard::serialize_with_flavor(value, Size::default()).unwrap_or_default()
+    postcard::serialized_size(value).unwrap_or_default()
 }
 
 #[cfg(test)]

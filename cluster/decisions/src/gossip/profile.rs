@@ -134,7 +134,7 @@ fn profile_of(record: &Record) -> Record {
 }
 
 fn hash_of(profile: &Record) -> u64 {
-    let bytes = postcard::to_allocvec(profile).unwrap_or_default();
+    let bytes = postcard::to_vec(profile).unwrap_or_default();
     let hash = bytes.iter().fold(0, |hash, byte| Rng::new(hash ^ u64::from(*byte)).next_u64());
     hash >> (u64::BITS - HASH_BITS)
 }

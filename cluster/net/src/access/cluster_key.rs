@@ -139,7 +139,7 @@ impl ClusterId {
 pub(crate) fn signed(pair: &ed25519::Keypair, title: &str, body: &impl Serialize) -> Vec<u8> {
     // Encoding plain structs of numbers and lists into memory cannot fail. Every reader rejects an
     // empty body.
-    let body = postcard::to_allocvec(body).unwrap_or_default();
+    let body = postcard::to_vec(body).unwrap_or_default();
     let mut signed = pair.sign(&message(title, &body));
     signed.extend_from_slice(&body);
     signed

@@ -209,7 +209,7 @@ impl Grant {
     pub(crate) fn encode(&self) -> Vec<u8> {
         // Encoding plain bytes into memory cannot fail.
         let signed: Vec<&[u8]> = self.signed.iter().map(|link| &link[..]).collect();
-        postcard::to_allocvec(&signed).unwrap_or_default()
+        postcard::to_vec(&signed).unwrap_or_default()
     }
 
     /// Checks that it gives the owner of `key` rights at `now_s`. `revoked` tells whether the

@@ -106,7 +106,7 @@ impl Invitation {
             (from_hex(&identity.secret()).unwrap_or_default(), certificate.signed().to_vec())
         };
         let keys = self.keys.iter().map(encode).collect();
-        let bytes = postcard::to_allocvec(&Encoded { addresses: self.addresses.clone(), keys });
+        let bytes = postcard::to_vec(&Encoded { addresses: self.addresses.clone(), keys });
         // Encoding into a vector cannot fail.
         Self::PREFIX.to_owned() + &BASE64URL_NOPAD.encode(&bytes.unwrap_or_default())
     }

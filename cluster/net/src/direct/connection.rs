@@ -255,7 +255,7 @@ impl Connection {
     /// Seals the messages of one turn, or the `BYE` behind the last message. Returns whether there may be
     /// more.
     fn seal_messages(&mut self, direct: &Direct, budget: usize) -> io::Result<bool> {
-        let queue = Some(direct.link.queue(direct.lane)).filter(|_| direct.sends_messages());
+        let queue = direct.sends_messages().then(|| direct.link.queue(direct.lane));
         let ends_early = self.is_idle || direct.reading() == Stage::Ended;
         // The answers to pings come only while this connection is read.
         let is_paced = direct.reading() == Stage::Open && queue.is_some_and(Queue::is_overtaken);

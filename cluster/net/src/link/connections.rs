@@ -59,7 +59,7 @@ impl Link {
         let _ = self
             .0
             .short_turns
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1));
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1));
     }
 
     /// Attaches a direct connection, even to a link that is closing. Its control connection must be attached.

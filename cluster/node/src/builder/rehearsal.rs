@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use mobula_actors::Engine;
+use mobula_actors::wire::why_unreadable;
 use mobula_supervision::{SuperviseError, SupervisorSpec};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -34,8 +35,9 @@ impl NodeBuilder {
             return Ok(self);
         };
         let question = std::fs::read(directory.join(Rehearsal::QUESTION))?;
-        let running: Vec<Outline> =
-            postcard::from_bytes(&question).map_err(std::io::Error::other)?;
+        let running: Vec<Outline> = postcard::from_bytes(&question)
+            .map_err(why_unreadable)
+            .map_err(std::io::Error::other)?;
         let mut own = Description::of_kinds(&Engine::new(0, Handle::current()), self.kinds.iter());
         self.extensions.describe(&mut own);
         let mut rehearsal = Rehearsal { outline: own.outline(), ..Rehearsal::default() };
@@ -120,7 +122,7 @@ fn report(change: impl FnOnce(&mut Rehearsal)) {
     let Some((directory, rehearsal)) = REHEARSING.get() else { return };
     let mut rehearsal = rehearsal.lock();
     change(&mut rehearsal);
-    let bytes = postcard::to_allocvec(&*rehearsal).map_err(std::io::Error::other);
+    let bytes = postcard::to_vec(&*rehearsal).map_err(std::io::Error::other);
     if let Err(error) =
         bytes.and_then(|bytes| std::fs::write(directory.join(Rehearsal::ANSWER), bytes))
     {

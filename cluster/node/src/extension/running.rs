@@ -194,7 +194,7 @@ impl<S: Extension> Part for Running<S> {
     }
 
     fn status(&self) -> BoxFuture<'_, Option<Vec<u8>>> {
-        Box::pin(async move { postcard::to_allocvec(&self.extension.status().await).ok() })
+        Box::pin(async move { postcard::to_vec(&self.extension.status().await).ok() })
     }
 
     fn tables(&self) -> BoxFuture<'_, Vec<StatusTable>> {

@@ -158,9 +158,8 @@ impl KeyCarrier {
         let mut bytes = if message.is_named {
             named::struct_before(&prefix, "message", self.variant)?
         } else {
-            let room = Vec::with_capacity(PREFIX_BYTES + self.key.len() + message.head.len());
-            let mut bytes =
-                postcard::to_extend(&prefix, room).map_err(|error| error.to_string())?;
+            let mut bytes = Vec::with_capacity(PREFIX_BYTES + self.key.len() + message.head.len());
+            postcard::to_extend(&prefix, &mut bytes).map_err(|error| error.to_string())?;
             bytes.extend(self.variant);
             bytes
         };

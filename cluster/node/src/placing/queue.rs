@@ -60,7 +60,7 @@ impl WaitingDemand {
         let mut groups = self.groups();
         let (all, mut bytes) = (groups.len(), 0);
         let fits = |group: &&PendingDemand| {
-            bytes += postcard::to_allocvec(group).map_or(REPORT_BYTES_MAX, |told| told.len());
+            bytes += postcard::to_vec(group).map_or(REPORT_BYTES_MAX, |told| told.len());
             bytes <= REPORT_BYTES_MAX
         };
         let told = groups.iter().take_while(fits).count();

@@ -76,7 +76,7 @@ impl SendWindow {
     }
 
     fn change(&self, how: impl FnMut(u32) -> Option<u32>) -> bool {
-        self.left.fetch_update(Ordering::AcqRel, Ordering::Acquire, how).is_ok()
+        self.left.try_update(Ordering::AcqRel, Ordering::Acquire, how).is_ok()
     }
 }
 

@@ -275,10 +275,10 @@ pub(crate) fn untrace(head: &[u8]) -> Option<(String, &[u8])> {
 }
 
 fn encode(head: &impl Serialize) -> Vec<u8> {
-    let room = Vec::with_capacity(HEAD_BYTES_USUAL);
+    let mut bytes = Vec::with_capacity(HEAD_BYTES_USUAL);
     // Heads are plain structs of numbers, so encoding them into memory cannot fail. An empty head would be
     // refused by the receiver as malformed, never misread.
-    postcard::to_extend(head, room).unwrap_or_default()
+    postcard::to_extend(head, &mut bytes).map_or_default(|()| bytes)
 }
 
 fn join(mut parts: Payloads) -> Bytes {

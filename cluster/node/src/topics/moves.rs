@@ -95,7 +95,7 @@ impl Relay {
         }
         // The other node sees from the positions in the answer if this has failed.
         self.catch_up(&theirs).await;
-        let Ok(bytes) = postcard::to_extend(&self.give_up(actors), Vec::new()) else { return };
+        let Ok(bytes) = postcard::to_vec(&self.give_up(actors)) else { return };
         for part in bytes.chunks(self.topics.message_bytes_max.max(1)) {
             // The other node then reports the subscriptions as interrupted.
             if parts.send(Payload(part.to_vec().into())).await.is_err() {

@@ -213,7 +213,7 @@ impl Roster {
     /// Updates of entries are published under their lock, which gives them their order.
     fn publish(&self, update: &Update<'_>) {
         // Postcard can write all of these.
-        if let Ok(bytes) = postcard::to_extend(update, Vec::new()) {
+        if let Ok(bytes) = postcard::to_vec(update) {
             self.relay.push(Encoded::new(bytes.into()));
         }
     }

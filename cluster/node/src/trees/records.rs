@@ -66,7 +66,7 @@ fn spec_of(child: &str) -> String {
 
 pub(super) fn encoded(record: &impl Serialize) -> Bytes {
     // Records are plain data, which can always be encoded.
-    postcard::to_allocvec(record).unwrap_or_default().into()
+    postcard::to_vec(record).unwrap_or_default().into()
 }
 
 /// Whether a council stores a checkpoint of a child, or retains one.

@@ -177,7 +177,7 @@ impl Trees {
     pub(super) fn count_adopted(&self, root: &TreeRoot, count: usize) {
         let counted = |left: usize| Some(left.saturating_sub(count));
         // The function always returns a value.
-        let _ = root.unadopted.fetch_update(Ordering::SeqCst, Ordering::SeqCst, counted);
+        let _ = root.unadopted.try_update(Ordering::SeqCst, Ordering::SeqCst, counted);
         if root.has_adopted() {
             self.councils.changed.notify_waiters();
         }

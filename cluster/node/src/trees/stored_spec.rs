@@ -16,6 +16,7 @@ use bytes::Bytes;
 use mobula_actors::carrier::Carrier;
 use mobula_actors::id::NodeId;
 use mobula_actors::spawner::{Hosted, Order, Planted, Seed, Site};
+use mobula_actors::wire::why_unreadable;
 use mobula_actors::wire::{Outgoing, stored};
 use mobula_actors::{Control, Engine, Settings, SpawnError, Why};
 use mobula_supervision::{ChildParts, Parts, SupervisorSpec};
@@ -225,7 +226,7 @@ pub(super) fn decode_with_args<T: DeserializeOwned>(
     bytes: &[u8],
     children: fn(&mut T) -> &mut [StoredChild],
 ) -> Result<T, String> {
-    let (mut record, rest) = postcard::take_from_bytes(bytes).map_err(|error| error.to_string())?;
+    let (mut record, rest) = postcard::take_from_bytes(bytes).map_err(why_unreadable)?;
     let named: Vec<Vec<u8>> = postcard::from_bytes(rest).unwrap_or_default();
     children(&mut record).iter_mut().zip(named).for_each(|(child, args)| child.args = args);
     Ok(record)

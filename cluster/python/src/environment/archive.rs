@@ -59,7 +59,7 @@ impl Archive {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         // Encoding into a vector cannot fail.
-        postcard::to_allocvec(self).unwrap_or_default()
+        postcard::to_vec(self).unwrap_or_default()
     }
 
     /// Writes the files of an encoded archive into a folder that exists.

@@ -112,7 +112,7 @@ impl Environment {
     /// Fails if the store of the node is full.
     pub async fn into_files(self, node: &Node) -> Result<Vec<(String, ObjectRef)>> {
         // Encoding into a vector cannot fail.
-        let contents = node.put(postcard::to_allocvec(&self.contents).unwrap_or_default()).await?;
+        let contents = node.put(postcard::to_vec(&self.contents).unwrap_or_default()).await?;
         let parts =
             FILE_NAMES.into_iter().zip([Some(contents), self.package_files, self.folder_files]);
         Ok(parts.filter_map(|(name, part)| Some((name.to_owned(), part?))).collect())

@@ -124,8 +124,8 @@ impl Build<'_> {
             self.interpreter;
         let own = (self.packages, &[version, executable, mobula, cloudpickle][..]);
         let identity = match self.base.as_deref() {
-            Some(base) => postcard::to_allocvec(&(own, base)),
-            None => postcard::to_allocvec(&own),
+            Some(base) => postcard::to_vec(&(own, base)),
+            None => postcard::to_vec(&own),
         };
         // Encoding into a vector cannot fail.
         blake3::hash(&identity.unwrap_or_default()).to_hex()[..32].to_owned()

@@ -52,7 +52,7 @@ impl MemoryGrant {
     /// Takes `bytes`, or says how much there is (DV-1).
     pub(super) fn lease(self: &Arc<Self>, bytes: u64) -> Result<Lease, DeviceError> {
         let more = |used: u64| used.checked_add(bytes).filter(|used| *used <= self.bytes);
-        match self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more) {
+        match self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, more) {
             Ok(_) => Ok(Lease { grant: self.clone(), bytes }),
             Err(used) => Err(DeviceError::OutOfMemory { asked: bytes, used, granted: self.bytes }),
         }

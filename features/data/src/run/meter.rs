@@ -32,7 +32,8 @@ impl Meter {
 
     /// Nothing can be reserved for the first call, so one worker makes it while the others wait.
     pub(super) fn lock_first_call(&self) -> Option<MutexGuard<'_, ()>> {
-        Some(self.first_call.lock()).filter(|_| self.measured_rows.get() == 0)
+        let guard = self.first_call.lock();
+        (self.measured_rows.get() == 0).then_some(guard)
     }
 
     /// How many rows yield about `bytes`. It starts with one, as long as nothing is known.

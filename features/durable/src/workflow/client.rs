@@ -190,7 +190,6 @@ impl<W: Workflow> WorkflowRef<W> {
     ///     Ok(())
     /// }
     /// ```
-    #[must_use]
     pub fn read<T: Wire>(
         &self,
         after: u64,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use mobula_actors::wire::why_unreadable;
 use mobula_command::{ConnectArgs, python_beside_program};
 use mobula_net::{Rights, Verb};
 use mobula_node::check::{Finding, Rehearsal};
@@ -139,9 +140,10 @@ pub(super) async fn findings(
     let observer: Observer =
         builder.observe(CONNECT_TIMEOUT).await.context("cannot reach the cluster")?;
     let running = observer.outlines(ANSWER_TIMEOUT).await.context("cannot ask the cluster")?;
-    let answer =
-        rehearse(postcard::to_allocvec(&running).context("cannot encode the types")?).await?;
-    let rehearsal = postcard::from_bytes(&answer).context("the program's answer cannot be read")?;
+    let answer = rehearse(postcard::to_vec(&running).context("cannot encode the types")?).await?;
+    let rehearsal = postcard::from_bytes(&answer)
+        .map_err(why_unreadable)
+        .context("the program's answer cannot be read")?;
     observer.judge(rehearsal, ANSWER_TIMEOUT).await.context("cannot ask the cluster")
 }
 

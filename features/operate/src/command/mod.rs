@@ -62,7 +62,6 @@ pub enum Command {
 
 impl Command {
     /// Runs the subcommand on a runtime of its own, and prints its output and errors.
-    #[must_use]
     pub fn run(self) -> ExitCode {
         let runtime = tokio::runtime::Runtime::new().context("cannot start a runtime");
         runtime.and_then(|runtime| runtime.block_on(self.execute())).unwrap_or_else(|error| {

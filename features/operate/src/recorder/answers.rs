@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use mobula_actors::Inspection;
 use mobula_decisions::placement::PendingDemand;
 use mobula_node::{Node, StoreStatus};
-use postcard::to_allocvec as encode;
+use postcard::to_vec as encode;
 
 use super::Records;
 use super::hot::is_internal;

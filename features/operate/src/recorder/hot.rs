@@ -87,7 +87,7 @@ impl Hot {
         window.began = Some(Instant::now());
         window.loads = Some(self.take_loads(length));
         window.sweep(node);
-        if self.watched_s.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() {
+        if self.watched_s.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() {
             *window = Window::default();
         }
     }

@@ -51,7 +51,7 @@ async fn a_request_through_five_actors_on_three_nodes_is_one_trace_over_tls() {
     );
     let [certificate, key] = ["certificate", "key"].map(|name| folder.path().join(name));
     std::fs::write(&certificate, own.cert.pem()).unwrap();
-    std::fs::write(&key, own.key_pair.serialize_pem()).unwrap();
+    std::fs::write(&key, own.signing_key.serialize_pem()).unwrap();
     std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
     let server =
         collector(Listener::new("127.0.0.1:0").tls(&certificate, key), spans.clone()).await;

@@ -9,6 +9,7 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use bytes::Bytes;
 use mobula_actors::Wire;
+use mobula_actors::wire::why_unreadable;
 
 pub(crate) use self::stamp::{Cause, PartitionId, Place, Stamp, hash};
 
@@ -91,7 +92,7 @@ impl<T: Wire> AnyEvents for Events<T> {
     fn encode(&self) -> Result<Bytes, Unsendable> {
         let stamps: Vec<_> =
             self.iter().map(|it| (&it.stamp, it.stamp.expects_revision())).collect();
-        let mut bytes = postcard::to_allocvec(&stamps).map_err(|why| (None, why.to_string()))?;
+        let mut bytes = postcard::to_vec(&stamps).map_err(|why| (None, why.to_string()))?;
         for Event { stamp, value } in self {
             let written = rmp_serde::encode::write_named(&mut bytes, value);
             written.map_err(|why| (Some(stamp.clone()), why.to_string()))?;
@@ -103,7 +104,7 @@ impl<T: Wire> AnyEvents for Events<T> {
 /// Reverses [`AnyEvents::encode`].
 pub(crate) fn decode<T: Wire>(bytes: &[u8]) -> Result<Batch, Unsendable> {
     let (stamps, values): (Vec<(Stamp, bool)>, _) =
-        postcard::take_from_bytes(bytes).map_err(|why| (None, why.to_string()))?;
+        postcard::take_from_bytes(bytes).map_err(|why| (None, why_unreadable(why).to_owned()))?;
     let mut values = rmp_serde::Deserializer::from_read_ref(values);
     let mut events = Events::with_capacity(stamps.len());
     for (mut stamp, expects_revision) in stamps {

@@ -383,8 +383,7 @@ mod tests {
         assert!(stamps.is_sorted_by(|a, b| a < b));
         let ids: std::collections::HashSet<_> = stamps.iter().map(|it| it.id("s")).collect();
         assert_eq!(ids.len(), stamps.len());
-        let sent: Vec<Stamp> =
-            postcard::from_bytes(&postcard::to_allocvec(&stamps).unwrap()).unwrap();
+        let sent: Vec<Stamp> = postcard::from_bytes(&postcard::to_vec(&stamps).unwrap()).unwrap();
         assert!(sent.iter().zip(&stamps).all(|(a, b)| a == b && a.id("s") == b.id("s")));
     }
 }

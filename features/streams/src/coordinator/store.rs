@@ -4,6 +4,7 @@ mod identities;
 mod sources;
 mod stages;
 
+use mobula_actors::wire::why_unreadable;
 use mobula_durable::log::Log;
 
 pub(super) use self::sources::Starts;
@@ -69,8 +70,9 @@ impl Store {
     /// Returns the sections of a part that still count.
     pub(super) async fn sections(&self, part: i64) -> Result<Vec<Section>, Halt> {
         let Some(log) = &self.log else { return Ok(Vec::new()) };
-        let mut sections: Vec<Section> =
-            postcard::from_bytes(&log.part(part).await?).map_err(Halt::damaged)?;
+        let mut sections: Vec<Section> = postcard::from_bytes(&log.part(part).await?)
+            .map_err(why_unreadable)
+            .map_err(Halt::damaged)?;
         let History { checkpoint, kinds_since, .. } = &self.history;
         sections.retain(|section| match section {
             Section::Keys { kind, shard, .. } => {
@@ -91,7 +93,7 @@ impl Store {
     ) -> Result<(), Halt> {
         if let Some(log) = &mut self.log {
             if let Some((number, sections)) = part {
-                log.add_part(number, &postcard::to_allocvec(&sections).map_err(Halt::damaged)?);
+                log.add_part(number, &postcard::to_vec(&sections).map_err(Halt::damaged)?);
             }
             log.append(&round.cloned().map_or(Record::Parts, Record::Round)).await?;
         }

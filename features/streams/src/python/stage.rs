@@ -3,6 +3,7 @@
 //! The process has the live states and the timers, since a timer may fire in the round that has set it. The
 //! table here has the keys as of the last checkpoint, so that Python encodes only the keys that have changed.
 
+use mobula_actors::wire::why_unreadable;
 use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
 use std::mem::take;
@@ -125,7 +126,8 @@ impl Stage for Actors {
         let (mut rest, mut stored) = (keys, Vec::new());
         while !rest.is_empty() {
             let it: StoredKey<'_>;
-            (it, rest) = postcard::take_from_bytes(rest).map_err(Halt::damaged)?;
+            (it, rest) =
+                postcard::take_from_bytes(rest).map_err(why_unreadable).map_err(Halt::damaged)?;
             stored.push((it.key, it.last_event, it.timers, String::from_utf8_lossy(it.state)));
         }
         self.unsent.push(encode(&stored));

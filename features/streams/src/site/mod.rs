@@ -23,6 +23,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use mobula_actors::wire::why_unreadable;
 use mobula_actors::{Actor, ActorRef, Context, Fault, Timer};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
@@ -82,7 +83,8 @@ impl Actor for StreamSite {
                 frames.push(bytes);
                 if is_last {
                     let letters: Vec<Letter> =
-                        postcard::from_bytes(&std::mem::take(frames).concat())?;
+                        postcard::from_bytes(&std::mem::take(frames).concat())
+                            .map_err(why_unreadable)?;
                     letters.into_iter().for_each(|letter| _ = self.post.deliver(letter));
                 }
             }

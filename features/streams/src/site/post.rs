@@ -157,7 +157,7 @@ pub(super) async fn carry(
 ) -> Result<(), Fault> {
     let mut letters = Vec::new();
     while timeout(PROBE_INTERVAL, queue.recv_many(&mut letters, 64)).await != Ok(0) {
-        let mut rest = Bytes::from(postcard::to_allocvec(&letters)?);
+        let mut rest = Bytes::from(postcard::to_vec(&letters)?);
         letters.clear();
         while !rest.is_empty() {
             let bytes = rest.split_to(rest.len().min(FRAME_BYTES));

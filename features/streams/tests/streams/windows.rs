@@ -86,7 +86,7 @@ fn closed_windows_keep_their_stored_form_and_the_earlier_one_is_read() {
     let pane = json!({"start": 10, "end": 20, "value": value, "results": 1, "is_open": false});
     let content = json!({"horizon": 10, "panes": [pane], "parts": [], "settled": null, "id": 0});
     assert_eq!(json!(sales), json!({"closed": Millis::MIN, "content": content}));
-    assert_eq!(sales, postcard::from_bytes(&postcard::to_allocvec(&sales).unwrap()).unwrap());
+    assert_eq!(sales, postcard::from_bytes(&postcard::to_vec(&sales).unwrap()).unwrap());
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn extreme_times_and_values_survive_every_encoding() {
         for value in [f64::NAN, 1.5, f64::INFINITY] {
             all.add(time, value);
             assert_eq!(all, serde_json::from_str(&json!(all).to_string()).unwrap());
-            assert_eq!(all, postcard::from_bytes(&postcard::to_allocvec(&all).unwrap()).unwrap());
+            assert_eq!(all, postcard::from_bytes(&postcard::to_vec(&all).unwrap()).unwrap());
         }
     }
     assert_eq!((all.sliding.at(Millis::MAX).mean(), all.decayed.at(Millis::MAX)), (1.5, 1.5));

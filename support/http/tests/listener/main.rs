@@ -147,10 +147,14 @@ async fn without_tokens_foreign_names_and_pages_are_refused() {
 /// Writes a new certificate with its key, and returns a client that trusts only this one.
 fn renew(file: &Path) -> TlsConnector {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    fs::write(file, made.cert.pem() + &made.key_pair.serialize_pem()).unwrap();
+    fs::write(file, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
-    let config = rustls::ClientConfig::builder().with_root_certificates(roots);
+    #[allow(deprecated, reason = "aws-lc would be one more library to build")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider);
+    let config =
+        config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
     Arc::new(config.with_no_client_auth()).into()
 }
 

@@ -37,5 +37,5 @@ pub(super) struct Shown {
 
 pub(super) fn encode(packet: &impl Serialize) -> Vec<u8> {
     // A few numbers can always be encoded into memory.
-    postcard::to_allocvec(packet).unwrap_or_default()
+    postcard::to_vec(packet).unwrap_or_default()
 }

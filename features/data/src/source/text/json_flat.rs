@@ -243,8 +243,7 @@ fn plain_length(bytes: &[u8]) -> usize {
     let (words, rest) = bytes.as_chunks::<8>();
     for (index, word) in words.iter().enumerate() {
         let word = u64::from_le_bytes(*word);
-        let [quotes, backslashes] =
-            [b'"', b'\\'].map(|byte| below(word ^ (ONES * u64::from(byte)), 1));
+        let [quotes, backslashes] = b"\"\\".map(|byte| below(word ^ (ONES * u64::from(byte)), 1));
         let found = (quotes | backslashes | below(word, 0x20)) & (ONES << 7);
         if found != 0 {
             return 8 * index + found.trailing_zeros() as usize / 8;

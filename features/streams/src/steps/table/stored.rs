@@ -1,6 +1,8 @@
 //! Writes the keys of a table to a checkpoint, and reads them from one.
 
+use mobula_actors::wire::why_unreadable;
 use serde::Serialize;
+use std::convert::Infallible;
 
 use super::entry::{Entry, HIDDEN, Past, State};
 use super::{Shard, StateTable, earlier};
@@ -36,7 +38,7 @@ pub(crate) enum SaveError {
     )]
     TooLarge { key: String, bytes: usize },
     #[error(transparent)]
-    Format(#[from] postcard::Error),
+    Format(#[from] postcard::SerializerError<Infallible, Infallible>),
 }
 
 impl SaveError {
@@ -61,7 +63,8 @@ impl<S> StateTable<S> {
     pub(crate) fn restore(&mut self, mut keys: &[u8]) -> Result<(), Halt> {
         while !keys.is_empty() {
             let stored: StoredKey<'_>;
-            (stored, keys) = postcard::take_from_bytes(keys).map_err(Halt::damaged)?;
+            (stored, keys) =
+                postcard::take_from_bytes(keys).map_err(why_unreadable).map_err(Halt::damaged)?;
             self.apply(stored.key, Order::Forget);
             if stored.state.is_empty() {
                 // The key was deleted (MZ-1).
@@ -181,7 +184,7 @@ impl SectionWriter {
         let cut = cut.flat_map(|(start, end)| [CUT, start, end]);
         let timers = past.chain(cut).chain(entry.timers.iter()).collect();
         let stored = StoredKey { key, last_event: entry.last_event, timers, state };
-        self.open = postcard::to_extend(&stored, std::mem::take(&mut self.open))?;
+        postcard::to_extend(&stored, &mut self.open)?;
         self.total = self.total - entry.bytes as usize + footprint(&stored) as usize;
         entry.bytes = footprint(&stored);
         (entry.is_changed, entry.is_large) = (false, state.len() > FROZEN_BYTES_MAX);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::Reply;
+use mobula_actors::wire::why_unreadable;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
@@ -63,7 +64,7 @@ impl Checkpoints {
     ) -> Result<(Self, Option<Value>), TaskError> {
         let restored = restored.map(|bytes| postcard::from_bytes(&bytes)).transpose();
         let (state, state_file) =
-            match restored.map_err(|why| TaskError::Encoding(why.to_string()))? {
+            match restored.map_err(|why| TaskError::Encoding(why_unreadable(why).to_owned()))? {
                 None => (None, None),
                 Some(Checkpoint::Inline(bytes)) => (Some(Value::inline(bytes)), None),
                 Some(Checkpoint::InBlobStore(digest)) => {
@@ -163,7 +164,7 @@ impl Writer {
         } else {
             (Checkpoint::Inline(state.read().await?), None)
         };
-        let encoded = postcard::to_allocvec(&checkpoint);
+        let encoded = postcard::to_vec(&checkpoint);
         let encoded = Bytes::from(encoded.map_err(|why| TaskError::Encoding(why.to_string()))?);
         while !self.send(encoded.clone()).await {
             sleep(RETRY_PAUSE).await;

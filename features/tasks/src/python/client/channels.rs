@@ -140,10 +140,9 @@ impl Client {
         if self.channels.remove(&frame.id).is_none() {
             return Ok(());
         }
-        for (plan, mut answer) in
-            frame.inputs.iter().zip(frame.inline()?.chunks_exact(ANSWER_BYTES))
+        for (plan, answer) in frame.inputs.iter().zip(frame.inline()?.as_chunks::<ANSWER_BYTES>().0)
         {
-            answer.advance(4);
+            let mut answer = &answer[4..];
             self.plan(*plan)?.stats.count_done(Duration::from_micros(answer.get_u64_le()));
         }
         Ok(())
