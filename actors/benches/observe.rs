@@ -82,7 +82,7 @@ fn built_bare() -> Outcome<String> {
     let mut flags = env::var("RUSTFLAGS").unwrap_or_default();
     flags.push_str(" --cfg mobula_unobserved");
     let target = env::current_exe()?;
-    let target = target.ancestors().nth(3).ok_or("the bench is not in a target directory")?;
+    let target = target.ancestors().nth(6).ok_or("the bench is not in a target directory")?;
     let built = Command::new(cargo)
         .args(["bench", "--bench", "observe", "--no-run", "--message-format", "json"])
         .arg("--manifest-path")

@@ -158,7 +158,7 @@ async fn a_source_with_a_subject_warns_once_the_server_overwrites_messages() {
     server.send("shop.paid", ["c", "d"]).await;
     eventually(async || {
         reader.fetch(0, 10).await.unwrap();
-        reader.take_warnings().concat().contains("drops the older messages")
+        reader.take_warnings().concat().contains("has dropped messages")
     })
     .await;
 }

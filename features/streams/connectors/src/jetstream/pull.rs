@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const DELETED: &str = "messages were deleted from the middle of the JetStream stream before they were read, so the results lack them: if nobody has deleted them on purpose, raise its `max_msgs_per_subject`";
-const OVERWRITES: &str = "the JetStream stream drops the older messages of a subject, and a source with `subject` cannot tell whether it has read them first: raise `max_msgs_per_subject` if the results need every message";
+const OVERWRITES: &str = "the JetStream stream has dropped messages, and a source with `subject` cannot tell whether `max_msgs_per_subject` has dropped any before they were read: remove that limit if the results need every message";
 
 #[derive(Default)]
 pub(super) struct Batch {
