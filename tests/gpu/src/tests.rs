@@ -1,6 +1,7 @@
 //! Runs tests where they find this library in place of NVIDIA's.
 
 use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::card::CARDS;
@@ -32,9 +33,7 @@ pub fn emulate<F: FnOnce()>(variables: &[(&str, &str)], body: F) {
 /// If one of them fails, or there is none.
 pub fn run_tests(names: &str, variables: &[(&str, &str)]) {
     let program = std::env::current_exe().unwrap();
-    let folders = std::env::var_os("LD_LIBRARY_PATH").unwrap_or_default();
-    let mut libraries = std::env::split_paths(&folders).map(|it| it.join("libemulated_gpus.so"));
-    let library = libraries.find(|it| it.exists()).expect("Cargo names the library's folder");
+    let library = library_for(&program);
     let folder = format!("mobula-gpu-{}-{:?}", std::process::id(), std::thread::current().id());
     let folder = std::env::temp_dir().join(folder);
     std::fs::create_dir_all(&folder).unwrap();
@@ -61,4 +60,12 @@ pub fn run_tests(names: &str, variables: &[(&str, &str)]) {
 #[must_use]
 pub fn uuids() -> [String; CARDS] {
     std::array::from_fn(host::uuid)
+}
+
+/// Cargo builds each library and program in a folder `build/PACKAGE/HASH/out`. The newest is of today's sources.
+fn library_for(program: &Path) -> PathBuf {
+    let builds = program.ancestors().nth(4).unwrap().join("emulated-gpus").read_dir().unwrap();
+    let files = builds.map(|it| it.unwrap().path().join("out/libemulated_gpus.so"));
+    let dated = files.filter_map(|file| Some((file.metadata().ok()?.modified().unwrap(), file)));
+    dated.max().expect("the emulated GPUs are built with the tests").1
 }
