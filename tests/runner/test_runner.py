@@ -60,7 +60,7 @@ class Selecting(unittest.TestCase):
 
 class Caching(unittest.TestCase):
     LIBRARY = ("build/serde/1a/fingerprint/lib-serde.json", "build/serde/1a/out/libserde-1a.rlib")
-    OWN = ("build/mobula-net/2b/fingerprint/lib-mobula_net.json", "build/mobula-net/2b/out/lib.rlib", "mobula")
+    OWN = ("build/mobula-net/2b/fingerprint/lib-mobula_net.json", "build/mobula-net/2b/out/a.rlib", "mobula")
 
     def setUp(self) -> None:
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
