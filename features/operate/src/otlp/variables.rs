@@ -58,7 +58,7 @@ pub(super) fn headers(endpoint: &str) -> HeaderMap {
         return HeaderMap::new();
     }
     list(&name, |key, value| {
-        Some((HeaderName::try_from(key).ok()?, HeaderValue::try_from(value).ok()?))
+        Some((HeaderName::try_from(key).ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
     })
 }
 

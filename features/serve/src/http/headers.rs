@@ -57,7 +57,9 @@ mod tests {
     use super::*;
 
     fn options(headers: &[(&str, &str)]) -> Option<RequestOptions> {
-        let parse = |(name, value): &(&str, &str)| (name.parse().unwrap(), value.parse().unwrap());
+        let parse = |(name, value): &(&str, &str)| {
+            (name.parse().unwrap(), value.as_bytes().try_into().unwrap())
+        };
         RequestOptions::from_headers(&headers.iter().map(parse).collect()).ok()
     }
 

@@ -71,7 +71,8 @@ impl Upstream {
         key: Option<&String>,
         progress: Option<Progress>,
     ) -> Self {
-        let authorization = key.and_then(|key| format!("Bearer {key}").try_into().ok());
+        let authorization =
+            key.and_then(|key| format!("Bearer {key}").into_bytes().try_into().ok());
         Self {
             progress,
             node,
