@@ -172,6 +172,7 @@ impl KeyCarrier {
     ///
     /// # Errors
     /// Returns the message and the last refusal.
+    #[expect(clippy::result_large_err, reason = "a refused message comes back by value")]
     pub async fn deliver_past_route(
         &self,
         host: Option<NodeId>,
@@ -193,6 +194,7 @@ impl KeyCarrier {
     ///
     /// # Errors
     /// Returns the message and the last refusal.
+    #[expect(clippy::result_large_err, reason = "a refused message comes back by value")]
     pub async fn deliver(
         &self,
         message: Outgoing,
@@ -202,6 +204,7 @@ impl KeyCarrier {
         Self::keep_offering(message, until, &|message| self.offer(message, deadline)).await
     }
 
+    #[expect(clippy::result_large_err, reason = "a refused message comes back by value")]
     async fn keep_offering(
         mut message: Outgoing,
         until: Instant,

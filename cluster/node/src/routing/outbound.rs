@@ -415,6 +415,7 @@ impl Routing {
     }
 
     /// Sends a message like [`Carrier::send`], on the given lane.
+    #[expect(clippy::result_large_err, reason = "a refused message comes back by value")]
     pub(crate) async fn send_on(
         self: Arc<Self>,
         lane: Lane,
