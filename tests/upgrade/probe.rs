@@ -49,7 +49,7 @@ impl Actor for Counter {
     }
 
     fn checkpoint(&self) -> Option<Result<bytes::Bytes, Fault>> {
-        // The releases have postcard 1, which shares only this function with postcard 2.
+        // The releases have postcard 1, whose `to_vec` is not that of postcard 2.
         let encoded = postcard::to_slice(&self.0, &mut [0; 16]).map(|it| it.to_vec().into());
         Some(encoded.map_err(Fault::from))
     }

@@ -3,13 +3,13 @@
 //! The process has the live states and the timers, since a timer may fire in the round that has set it. The
 //! table here has the keys as of the last checkpoint, so that Python encodes only the keys that have changed.
 
-use mobula_actors::wire::why_unreadable;
 use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
 use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mobula_actors::wire::why_unreadable;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

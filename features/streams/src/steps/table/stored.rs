@@ -1,8 +1,9 @@
 //! Writes the keys of a table to a checkpoint, and reads them from one.
 
+use std::convert::Infallible;
+
 use mobula_actors::wire::why_unreadable;
 use serde::Serialize;
-use std::convert::Infallible;
 
 use super::entry::{Entry, HIDDEN, Past, State};
 use super::{Shard, StateTable, earlier};
