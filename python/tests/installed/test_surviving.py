@@ -372,7 +372,36 @@ class Surviving(Nodes):
             else:
                 self.end(next(iter(self.nodes)), SIGTERM)
         get(refs)
+        # In a shortened list, a call that was overtaken looks like one that was lost.
+        self.maxDiff = None
         self.assertEqual(get([account.read.remote() for account in accounts]), [list(range(count))] * 9)
+
+    def test_the_first_calls_of_a_script_keep_their_order_on_a_node_that_is_being_drained(self):
+        self.grow_to(1)
+        self.join()
+        (node,), started, gate = self.nodes, self.folder / "started", self.folder / "gate"
+        script = f"touch {started}; until [ -e {gate} ]; do sleep 0.1; done"
+        # The drain waits for this task.
+        task = mobula.task(lambda: os.system(script)).remote()
+        self.addCleanup(gate.touch)
+        eventually(started.exists)
+        os.kill(node, SIGTERM)
+        eventually(lambda: mobula.status()["nodes"][0]["draining"])
+
+        @mobula.actor
+        class Log:
+            items = ()
+
+            def note(self, item):
+                self.items += (item,)
+                return self.items
+
+        log = Log.keyed("anna")
+        refs = [log.note.remote(number) for number in range(20)]
+        self.grow_to(2)
+        self.assertEqual(get(refs), [tuple(range(count + 1)) for count in range(20)])
+        gate.touch()
+        self.assertEqual(get(task), 0)
 
     def test_the_classes_in_the_state_of_a_key_are_those_of_its_caller(self):
         self.grow_to(1)

@@ -112,7 +112,11 @@ impl Placer {
     ) -> Result<Option<Held>, Unplaceable> {
         let within = if probe.is_some() { PROBE_TIME } else { REQUEST_TIME };
         let began = Instant::now();
-        let why = match self.spawn(plan, probe, within).await {
+        let place = |spec| {
+            let spec = plan.class.place(spec).placement_timeout(within);
+            probe.into_iter().fold(spec, Spec::on)
+        };
+        let why = match self.spawn(plan, place).await {
             Ok(held) => return Ok(Some(held)),
             Err(why) => why,
         };
@@ -133,11 +137,15 @@ impl Placer {
         }
     }
 
+    /// Starts a lease on this node without placement. It reserves nothing, so a drain does not refuse it.
+    pub(crate) async fn lease_here(&self, plan: &Plan) -> Result<Held, SpawnError> {
+        self.spawn(plan, |spec| spec).await
+    }
+
     async fn spawn(
         &self,
         plan: &Plan,
-        probe: Option<NodeId>,
-        within: Duration,
+        place: impl FnOnce(Spec<Lease>) -> Spec<Lease>,
     ) -> Result<Held, SpawnError> {
         let refused = |why: &dyn ToString| SpawnError::Refused(why.to_string());
         let node = self.node.upgrade().ok_or_else(|| refused(&"the node has stopped"))?;
@@ -148,9 +156,7 @@ impl Placer {
             role == Role::Tasks && !demand.needs_device() && demand.resources().count() == 0;
         let terms = Terms { owner, secret, role, job, yields };
         let spec = Lease::spec(LeaseArgs { kind, host: self.host.clone(), terms });
-        let spec = plan.class.place(spec).placement_timeout(within).temporary();
-        let spec = probe.into_iter().fold(spec, Spec::on);
-        let stop = StopOnDrop(node.spawn(spec).await?);
+        let stop = StopOnDrop(node.spawn(place(spec).temporary()).await?);
         let node = locate(&stop.0).await?;
         Ok(Held { lease: Arc::new(LeaseRef { actor: stop.0.clone(), node, secret }), _stop: stop })
     }

@@ -372,7 +372,7 @@ async fn lease(owner: &Owner, job: ActorRef<JobMsg>) -> Result<Held, Box<Report>
         Err(why) if owner.node.upgrade().is_some_and(stays) => {
             Err(Box::new(Report::failed(TaskError::rejected(name, why))))
         }
-        // The keys of this node are about to move.
-        _ => Err(Box::new(Report::Returned)),
+        // The key would go on with later calls if it returned this one, so that happens only on a node that stops.
+        _ => owner.placer.lease_here(&plan).await.map_err(|_| Box::new(Report::Returned)),
     }
 }
