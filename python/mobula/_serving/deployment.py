@@ -16,6 +16,7 @@ from .._runtime.notes import note
 from .._runtime.options import Within
 from .._runtime.session import Handle
 from .files import WRONG_INTERFACE, ClassFile
+from .refusals import Refusal
 from .settings import FILE_SETTINGS as FILE_SETTINGS
 from .settings import checked_share, fingerprint, start_request
 from .versions import Target, Version
@@ -23,8 +24,6 @@ from .versions import Target, Version
 Self = TypeVar("Self", bound="Running")
 
 KINDS = {"Class": "a class", "Asgi": "an ASGI application", "Model": "a model server"}
-# Part of the error for a name under which nothing runs, which nodes send as text; see `keeper/nodes.rs`.
-NO_SERVICE = "there is no service named"
 PORT_DEFAULT = 8000
 # How often `wait` asks whether another program has stopped the service.
 WAIT_INTERVAL_S = 1
@@ -161,7 +160,7 @@ class Running:
         try:
             self._ask("Status")
         except ServiceError as error:
-            return NO_SERVICE in str(error)
+            return Refusal.NO_SERVICE.matches(error, self.name)
         return False
 
     def _ask(self, action: features.Serialized, version: Version | None = None) -> Any:

@@ -5,13 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from .._text import printable
-from .deployment import NO_SERVICE, Running, ServiceError
+from .deployment import Running, ServiceError
+from .refusals import Refusal
 
 KINDS = {"Class": "class", "Asgi": "application", "Model": "model server"}
 RUST_KIND = "Rust actor"
 COLUMNS = ("SERVICE", "KIND", "READY", "REPLICAS", "VERSION", "CANARY", "URL")
-# Part of the error for a service that is still loading, which nodes send as text; see `python/driver.rs`.
-NO_CONTROLLER = "no node controls the service"
 
 Service = dict[str, Any]
 
@@ -45,8 +44,8 @@ def _status(name: str) -> dict[str, Any] | None:
     try:
         return dict(Running(name)._ask("Status"))
     except ServiceError as error:
-        # It may have been stopped just now.
-        if NO_SERVICE not in str(error) and NO_CONTROLLER not in str(error):
+        # It may have been stopped just now, or still be loading.
+        if not Refusal.NO_SERVICE.matches(error, name) and not Refusal.NO_CONTROLLER.matches(error, name):
             raise
     return None
 

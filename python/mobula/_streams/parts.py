@@ -138,15 +138,17 @@ class Model:
         self.cls, self.options = cls, options
 
     def start_if_missing(self, _: object, reason: str) -> list[str]:
-        from .._serving.deployment import NO_SERVICE, start
+        from .._serving.deployment import start
+        from .._serving.refusals import Refusal
 
-        if NO_SERVICE not in reason:
+        name = self.options["name"]
+        if not Refusal.NO_SERVICE.matches(reason, name):
             return [failure(reason)]
         try:
             start(self.cls, **self.options)
         except Exception as error:
             # Another worker may have been faster.
-            return [failure("it is starting" if "runs already" in str(error) else str(error))]
+            return [failure("it is starting" if Refusal.NAME_TAKEN.matches(error, name) else str(error))]
         return []
 
 

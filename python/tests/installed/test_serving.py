@@ -9,6 +9,7 @@ from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import mobula
+from mobula._serving.refusals import Refusal
 from mobula.serving import HttpError, ServiceError, start
 
 from support import TestCase, post
@@ -51,6 +52,16 @@ class Services(TestCase):
         self.assertRaisesRegex(OSError, "refused", post, f"{service.url}/greet")
         self.assertRaisesRegex(ServiceError, "has been stopped", service.status)
         service.wait()
+
+    def test_the_refusals_of_a_node_are_told_apart_by_their_kind_and_their_service(self):
+        with start(Greeter, args=["hi"], listen=0, name="shop") as service:
+            with self.assertRaises(ServiceError) as taken:
+                start(Greeter, args=["hi"], listen=0, name="shop")
+        with self.assertRaises(ServiceError) as gone:
+            service.status()
+        for raised, refusal in [(taken, Refusal.NAME_TAKEN), (gone, Refusal.NO_SERVICE)]:
+            self.assertEqual([it for it in Refusal if it.matches(raised.exception, "shop")], [refusal])
+            self.assertFalse(refusal.matches(raised.exception, "sho"))
 
     def test_each_canary_counts_its_own_errors(self):
         with start(Greeter, args=["hi"], listen=0) as service:
