@@ -2,8 +2,8 @@
 //!
 //! One node starts a tree, even if several try at the same time ([`claims`]). Its [`councils`], chosen
 //! from the [`candidates`], store what it needs to start again ([`stored_spec`], [`records`]) and elect
-//! the next root. [`root`] starts the tree or takes it over; the [`orphans`] are children that continue
-//! until then. Through a [`handle`], any node sends [`requests`] to the current root. The root makes [`updates`]
+//! the next root. [`root`] starts the tree, and the [`orphans`] are children that continue until a
+//! [`takeover`]. Through a [`handle`], any node sends [`requests`] to the current root. The root makes [`updates`]
 //! when the [`declarations`] of the nodes have [`changes`]. The checkpoint of a child that such an update
 //! removes is [`retained`]. A node that is [`leaving`] passes its trees on, and [`duplicates`] of a tree end.
 //! A council that has lost its quorum is repaired, and [`losses`] of state are reported. The checkpoints of a tree that
@@ -30,6 +30,7 @@ pub(crate) mod root;
 pub(crate) mod root_spawner;
 pub(crate) mod stored_root;
 pub(crate) mod stored_spec;
+mod takeover;
 mod updates;
 
 use std::collections::{BTreeSet, HashMap};
