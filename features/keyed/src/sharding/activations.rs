@@ -350,7 +350,9 @@ impl<M: Protocol> Activations<M> {
     ) {
         // Without a pause, two nodes with different views would pass messages back and forth.
         sleep(VIEW_INTERVAL).await;
-        if self.runs_here(inbox) {
+        // A host sees no owners until it has joined. A message that it sent on could return behind later messages.
+        let is_joining = directory.view().hosts.is_empty() && directory.node().is_some();
+        if is_joining || self.runs_here(inbox) {
             return;
         }
         inbox.reject_calls_once(&Why::Moving, |_| true);
@@ -396,5 +398,50 @@ impl<M> Default for ActivationTable<M> {
 impl<M> fmt::Debug for Activations<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Activations({})", self.kind.label)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+    use std::time::Duration;
+
+    use mobula_actors::protocol;
+    use mobula_net::{ClusterKey, Identity};
+    use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+    use super::*;
+
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Number(u32);
+    protocol!(Number = "test.number/1");
+
+    impl Activate<Number> for UnboundedSender<u32> {
+        fn run<'a>(&'a self, _: &'a str, inbox: &'a Inbox<Number>) -> BoxFuture<'a, ()> {
+            std::iter::from_fn(|| inbox.try_next()).for_each(|it| self.send(it.0).unwrap());
+            Box::pin(async {})
+        }
+    }
+
+    #[tokio::test]
+    async fn messages_that_reach_a_host_before_it_has_joined_keep_their_order() {
+        let (key, silent_seed) = (Identity::generate(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let builder = Node::builder()
+            .members(ClusterKey::generate().admit(key.peer_key(), Duration::from_hours(1)))
+            .key(key)
+            .listen("127.0.0.1:0")
+            .join([silent_seed.local_addr().unwrap().to_string()])
+            .join_timeout(Duration::from_secs(1));
+        let (activations, (sender, mut handled)) =
+            (Activations::new("numbers".into()), unbounded_channel());
+        let node = crate::sharding::host(builder, &activations).start().await.unwrap();
+        activations.start(Some(&node), Arc::new(sender)).unwrap();
+        for number in 0..3 {
+            assert!(activations.push("anna", Number(number), None).is_ok());
+        }
+        for number in 0..3 {
+            let next = tokio::time::timeout(Duration::from_secs(60), handled.recv());
+            assert_eq!(next.await, Ok(Some(number)));
+        }
     }
 }
