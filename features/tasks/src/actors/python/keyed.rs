@@ -18,7 +18,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use mobula_actors::demand::Demand;
 use mobula_actors::{
-    Actor, ActorRef, CallError, Context, DEADLINE_MAX, Fault, Kind, Reply, SpawnBoxed, protocol,
+    Actor, ActorRef, CallError, Context, DEADLINE_MAX, Exit, Fault, Kind, Reply, SpawnBoxed,
+    protocol,
 };
 use mobula_keyed::answers::{self, RequestId};
 use mobula_keyed::limits::STATE_BYTES_MAX;
@@ -82,6 +83,8 @@ pub(crate) struct PythonKey<const IS_IN_JOURNAL: bool> {
     /// Empty for an instance that is yet to be constructed.
     state: Bytes,
     broken_lines: BrokenLines,
+    /// Whether the latest call that it has begun lacked an input, so that its caller has yet to send it again.
+    awaits_repeat: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -150,7 +153,7 @@ impl<const IS_IN_JOURNAL: bool> Actor for PythonKey<IS_IN_JOURNAL> {
 
     async fn start(key: String, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let state = ctx.take_restored().unwrap_or_default();
-        Ok(Self { key, state, broken_lines: BrokenLines::default() })
+        Ok(Self { key, state, broken_lines: BrokenLines::default(), awaits_repeat: false })
     }
 
     async fn handle(&mut self, message: KeyMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
@@ -191,6 +194,17 @@ impl<const IS_IN_JOURNAL: bool> Actor for PythonKey<IS_IN_JOURNAL> {
             ctx.remind(EXPIRY, BROKEN_LINE_TIMEOUT, KeyMsg::Expire)?;
         }
         Ok(())
+    }
+
+    /// The broken lines are no part of the checkpoint, so the next host does not return the calls in them.
+    async fn stop(self, exit: &Exit) {
+        if self.awaits_repeat && *exit == Exit::Drained {
+            tracing::warn!(
+                target: "mobula::tasks", key = self.key,
+                "a key leaves this node while a call waits for a lost argument, so later calls of its caller may run \
+                 before it: if their order matters, wait for such a call before you make the next"
+            );
+        }
     }
 
     fn checkpoint(&self) -> Option<Result<Bytes, Fault>> {
@@ -237,8 +251,9 @@ impl<const IS_IN_JOURNAL: bool> PythonKey<IS_IN_JOURNAL> {
         inputs.insert(inputs.len().min(KEY_INPUT + 1), Value::inline(self.state.clone()));
         let service = ActorService::of(&Node::of(ctx)?)?;
         // Boxed, because the task of every key has room for this future.
-        let report = Box::pin(run(&service, job, id, inputs));
-        let (change, finished) = match report.await {
+        let report = Box::pin(run(&service, job, id, inputs)).await;
+        self.awaits_repeat = matches!(report, Report::InputLost(_));
+        let (change, finished) = match report {
             Report::Changed(change, finished) => (*change, finished),
             Report::InputLost(index) => {
                 self.broken_lines.insert(id);
@@ -372,7 +387,7 @@ async fn lease(owner: &Owner, job: ActorRef<JobMsg>) -> Result<Held, Box<Report>
         Err(why) if owner.node.upgrade().is_some_and(stays) => {
             Err(Box::new(Report::failed(TaskError::rejected(name, why))))
         }
-        // The key would go on with later calls if it returned this one, so that happens only on a node that stops.
+        // Later calls would overtake a call that went back to its caller. This fails only on a node that stops.
         _ => owner.placer.lease_here(&plan).await.map_err(|_| Box::new(Report::Returned)),
     }
 }
