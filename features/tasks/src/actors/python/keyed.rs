@@ -27,6 +27,7 @@ use mobula_keyed::{KeyedContext, KeyedNode};
 use mobula_net::{Rights, Verb};
 use mobula_node::Node;
 use mobula_node::extension::has_own_right;
+use mobula_node::keys::shard_of;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -83,8 +84,6 @@ pub(crate) struct PythonKey<const IS_IN_JOURNAL: bool> {
     /// Empty for an instance that is yet to be constructed.
     state: Bytes,
     broken_lines: BrokenLines,
-    /// Whether the latest call that it has begun lacked an input, so that its caller has yet to send it again.
-    awaits_repeat: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -153,7 +152,7 @@ impl<const IS_IN_JOURNAL: bool> Actor for PythonKey<IS_IN_JOURNAL> {
 
     async fn start(key: String, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let state = ctx.take_restored().unwrap_or_default();
-        Ok(Self { key, state, broken_lines: BrokenLines::default(), awaits_repeat: false })
+        Ok(Self { key, state, broken_lines: BrokenLines::default() })
     }
 
     async fn handle(&mut self, message: KeyMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
@@ -197,12 +196,13 @@ impl<const IS_IN_JOURNAL: bool> Actor for PythonKey<IS_IN_JOURNAL> {
     }
 
     /// The broken lines are no part of the checkpoint, so the next host does not return the calls in them.
-    async fn stop(self, exit: &Exit) {
-        if self.awaits_repeat && *exit == Exit::Drained {
+    async fn stop_with_context(self, _: &Exit, ctx: &mut Context<Self>) {
+        let moves = |node: Node| !switch::hosts::<Self>(&node).owns(shard_of(&self.key));
+        if !self.broken_lines.is_empty() && Node::of(ctx).is_ok_and(moves) {
             tracing::warn!(
                 target: "mobula::tasks", key = self.key,
-                "a key leaves this node while a call waits for a lost argument, so later calls of its caller may run \
-                 before it: if their order matters, wait for such a call before you make the next"
+                "a key moves after a call has lacked an argument whose node died, so later calls may overtake that \
+                 call: if their order matters, wait for such a call before you make the next"
             );
         }
     }
@@ -251,9 +251,8 @@ impl<const IS_IN_JOURNAL: bool> PythonKey<IS_IN_JOURNAL> {
         inputs.insert(inputs.len().min(KEY_INPUT + 1), Value::inline(self.state.clone()));
         let service = ActorService::of(&Node::of(ctx)?)?;
         // Boxed, because the task of every key has room for this future.
-        let report = Box::pin(run(&service, job, id, inputs)).await;
-        self.awaits_repeat = matches!(report, Report::InputLost(_));
-        let (change, finished) = match report {
+        let report = Box::pin(run(&service, job, id, inputs));
+        let (change, finished) = match report.await {
             Report::Changed(change, finished) => (*change, finished),
             Report::InputLost(index) => {
                 self.broken_lines.insert(id);
