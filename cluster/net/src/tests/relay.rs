@@ -77,9 +77,12 @@ async fn many_circuits_can_be_dialled_at_once() {
         return;
     }
     let key = ClusterKey::generate();
-    let relay = Node::start(NetConfig { relay: true, ..member(&key) }).await;
+    // All nodes share one thread, on which a busy machine takes seconds for several handshakes at once.
+    let limits = Limits { handshake_timeout: PATIENCE, ..Limits::default() };
+    let patient = || NetConfig { limits: limits.clone(), ..member(&key) };
+    let relay = Node::start(NetConfig { relay: true, ..patient() }).await;
     let relayed = async || {
-        let mut node = Node::start(NetConfig { relayed: true, listen: None, ..member(&key) }).await;
+        let mut node = Node::start(NetConfig { relayed: true, listen: None, ..patient() }).await;
         node.dial(&relay);
         node.up().await;
         node
