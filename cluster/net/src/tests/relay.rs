@@ -78,8 +78,11 @@ async fn many_circuits_can_be_dialled_at_once() {
     }
     let key = ClusterKey::generate();
     // All nodes share one thread, on which a busy machine takes seconds for several handshakes at once.
-    let limits = Limits { handshake_timeout: PATIENCE, ..Limits::default() };
-    let patient = || NetConfig { limits: limits.clone(), ..member(&key) };
+    let patient = || {
+        let mut config = member(&key);
+        config.limits.handshake_timeout = PATIENCE;
+        config
+    };
     let relay = Node::start(NetConfig { relay: true, ..patient() }).await;
     let relayed = async || {
         let mut node = Node::start(NetConfig { relayed: true, listen: None, ..patient() }).await;
