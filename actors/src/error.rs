@@ -91,7 +91,7 @@ pub enum Lost {
     #[error("no answer before the deadline")]
     Deadline,
     /// The actor dropped the reply, or ended while it had it.
-    #[error("the actor did not answer")]
+    #[error("the actor did not answer: it failed, stopped or dropped the reply")]
     Dropped,
     /// The connection to the node of the actor broke, or the node died, after the message was sent.
     #[error("the connection broke before the answer arrived")]
