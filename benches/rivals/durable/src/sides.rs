@@ -41,7 +41,7 @@ pub(crate) fn restate_in_javascript(data: &str) -> Outcome<Vec<Sample>> {
 pub(crate) fn restate_in_python(data: &str) -> Outcome<Vec<Sample>> {
     let arch = if ARCH == "aarch64" { "arm64" } else { "x64" };
     let server = format!("node_modules/@restatedev/restate-server-linux-{arch}/bin/restate-server");
-    let packages = ["restate-sdk==1.5.5", "granian==2.8.10", "aiohttp==3.14.5", "uvloop==0.24.0"];
+    let packages = ["restate-sdk==1.5.5", "granian==3.0.0", "aiohttp==3.14.5", "uvloop==0.24.0"];
     let mut python = isolated(python_with("restate", &packages)?);
     python.arg(script("restate_steps.py")).args(load_on(data)).arg(install_restate()?.join(server));
     samples_of(python)

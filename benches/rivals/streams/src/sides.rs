@@ -39,7 +39,7 @@ pub(crate) fn flink_with_keys(folder: &Path) -> Outcome<Command> {
 
 /// Compiles Flink's sides into a folder, and returns a command that finds them.
 fn java(folder: &Path) -> Outcome<Command> {
-    let mut python = Command::new(python_with("flink", &["apache-flink-libraries==2.3.0"])?);
+    let mut python = Command::new(python_with("flink", &["apache-flink-libraries==2.4.0"])?);
     let site = printed(python.args(["-c", "import site; print(site.getsitepackages()[0])"]))?;
     let classes = format!("{}/pyflink/lib/*:{}", site.trim(), folder.display());
     let sources = ["FlinkSide.java", "FlinkKeys.java"].map(|it| Path::new(PACKAGE).join(it));
@@ -70,7 +70,7 @@ pub(crate) fn mobula_from_topic(load: &Load, folder: &Path) -> Outcome<Run> {
 }
 
 pub(crate) fn quix(load: &Load, folder: &Path) -> Outcome<Run> {
-    let python = python_with("quix", &["quixstreams==3.28.1", ORJSON])?;
+    let python = python_with("quix", &["quixstreams==3.28.2", ORJSON])?;
     run(with_topic(load, folder)?.arg(python).arg(script("quix")))
 }
 

@@ -82,10 +82,14 @@ impl Who {
             Self::Monarch | Self::Xoscar => {
                 matches!(bench, Bench::PythonAwaitedCall | Bench::PythonAwaited1MiB)
             }
-            Self::Dask | Self::Executor => matches!(
+            Self::Dask => matches!(
                 bench,
                 Bench::PythonTaskNoop | Bench::PythonTaskRoundTrip | Bench::PythonFirstResult
             ),
+            // For many short calls, its manual advises chunks, each of which is only one task.
+            Self::Executor => {
+                matches!(bench, Bench::PythonTaskRoundTrip | Bench::PythonFirstResult)
+            }
             Self::Numpy => bench == Bench::PythonTask128MiB,
             Self::Pipe => bench == Bench::PythonCallRoundTrip,
         }
@@ -96,7 +100,7 @@ impl Who {
         const UVLOOP: &str = "uvloop==0.24.0";
         match self {
             Self::Monarch => python_with("monarch", &["torchmonarch==0.7.0", UVLOOP]),
-            Self::Xoscar => python_with("xoscar", &["xoscar==0.12.2", UVLOOP]),
+            Self::Xoscar => python_with("xoscar", &["xoscar==0.13.2", UVLOOP]),
             Self::Dask => python_with("dask", &["distributed"]),
             _ => python_with("tasks", &["ray==2.61.*", "cloudpickle", "numpy", "pandas", UVLOOP]),
         }
