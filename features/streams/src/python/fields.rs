@@ -100,9 +100,12 @@ impl<'de> Visitor<'de> for Field<'_> {
     /// Of two fields with one name, the last counts, as in Python.
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
         let mut found = None;
-        while let Some((Name(name), value)) = fields.next_entry()? {
+        while let Some(Name(name)) = fields.next_key()? {
             if name == self.0 {
-                found = Some(value);
+                found = Some(fields.next_value()?);
+            } else {
+                // `serde_json` would scan a `RawValue` twice.
+                fields.next_value::<IgnoredAny>()?;
             }
         }
         Ok(found)
