@@ -19,8 +19,8 @@ pub(super) const ANY_MODEL_NAME: &str = "VLLM_SKIP_MODEL_NAME_VALIDATION";
 /// of a Unix socket. The server must listen at one of them. Like any child process, it inherits only a
 /// few variables of its node, unless [`inherit_env`](Self::inherit_env) is set.
 ///
-/// When the first process ends, all that it has started are killed. A shell ends at once on SIGTERM, so a script
-/// must start the server with `exec` if the server needs time to end.
+/// When the first process ends, the rest of its process group is killed. A shell ends at once on SIGTERM, so a
+/// script must start the server with `exec` if the server needs time to end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[must_use]
 pub struct ServerCommand {
