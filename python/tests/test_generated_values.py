@@ -14,7 +14,7 @@ from functools import partial
 from unittest import mock
 
 import mobula
-from generated_types import CLOCK, KEYS, MOMENT, NOTES, Release, shapes, shown
+from generated_types import CLOCK, KEYS, MOMENT, NOTES, Release, record, shapes, shown
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.configuration import set_hypothesis_home_dir
@@ -149,18 +149,27 @@ class Generated(unittest.TestCase):
     def test_a_new_type_a_subclass_or_a_validator_changes_no_value_in_silence(self):
         # PV-4 and PV-5.
         changes = ["retyped", "subclass", "renamed subclass", "declared subclass", "validated", "renamed"]
+        outcomes = self.outcomes_of_deploys(shapes(changes, leaves=KEYS[1:]))
+        for way in WAYS:
+            self.assertGreater(outcomes[way, "equal"], EXAMPLES / 4, way)
 
+    def test_a_field_with_a_new_name_and_a_new_type_is_reported(self):
+        # So few of the generated shapes are reported that a run may have none.
+        shape = record("model", "Class0", KEYS[1], KEYS[2], "retyped", notes=st.none())
+        outcomes = self.outcomes_of_deploys(st.just(shape))
+        for way in WAYS:
+            self.assertGreater(outcomes[way, "reported"], 0, way)
+
+    def outcomes_of_deploys(self, shapes):
         @seeded
-        @given(shapes(changes, leaves=KEYS[1:]), st.data())
+        @given(shapes, st.data())
         def run(shape, data):
             older, newer, build = Release(is_newer=False), Release(is_newer=True), data.draw(shape.values)
             for way in WAYS:
                 self.outcomes[way, self.outcome_of_deploy(way, shape, build, older, newer)] += 1
 
         run()
-        for way in WAYS:
-            self.assertGreater(self.outcomes[way, "equal"], EXAMPLES / 4, way)
-            self.assertGreater(self.outcomes[way, "reported"], 0, way)
+        return self.outcomes
 
     def outcome_of_deploy(self, way, shape, build, older, newer):
         (write, read), warnings = WAYS[way], []
