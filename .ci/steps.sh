@@ -503,8 +503,11 @@ environment() {
 
 # conda-forge builds PyTorch without CUDA, whereas PyPI's builds for Linux bring gigabytes of it.
 environment_with_pytorch() {
+    local prefix=$target/conda/pytorch
     conda_install pytorch python=3.11 pip pytorch-cpu torchvision
-    shares_packages=true environment "$target/conda/pytorch/bin/python" "$@"
+    # A wheel such as pyarrow's would load the system's C++ library first, which may be too old for this PyTorch.
+    echo "import ctypes; ctypes.CDLL('$prefix/lib/libstdc++.so.6')" >"$prefix/lib/python3.11/site-packages/libstdcxx.pth"
+    shares_packages=true environment "$prefix/bin/python" "$@"
 }
 
 # Runs a command as in a shell that has activated an environment.
