@@ -11,9 +11,11 @@ import tempfile
 import unittest
 from collections import Counter
 from functools import partial
+from typing import TypedDict, Union
 from unittest import mock
 
 import mobula
+import pydantic
 from generated_types import CLOCK, KEYS, MOMENT, NOTES, Release, record, shapes, shown
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -214,3 +216,31 @@ class Generated(unittest.TestCase):
 
         run()
         self.assert_mostly_equal()
+
+    def test_a_rollback_keeps_a_dict_apart_from_a_record_with_its_keys(self):
+        cash = dataclasses.make_dataclass("Cash", [("cents", int)])
+        newer = pydantic.create_model("Order", payment=(Union[cash, dict[str, int], None], None))
+        older = pydantic.create_model("Order")
+        newer_cart = dataclasses.make_dataclass("Cart", [("order", newer)])
+        older_cart = dataclasses.make_dataclass("Cart", [("order", older)])
+
+        def copy_order(cart):
+            cart.order = cart.order.model_copy()
+
+        for way in rolled_back_entity, rolled_back_stream:
+            for payment in cash(5), {"cents": 5}:
+                state = newer_cart(newer(payment=payment))
+                self.assertEqual(shown(way(state, older_cart, copy_order)), shown(state), way.__name__)
+
+    def test_a_rollback_gives_no_table_of_classes_to_a_state_of_a_stream_that_had_none(self):
+        stored = {"cents": 5, "payment": {"cents": 5}}
+        older = codec_of(pydantic.create_model("Order", cents=(int, ...)))
+        self.assertEqual(older.dump(*older.load_state(stored)), stored)
+
+    def test_nor_does_it_move_the_table_of_a_union_into_a_field(self):
+        def cart(*keys):
+            return dataclasses.make_dataclass("Cart", [("item", TypedDict("Item", dict.fromkeys(keys, int)))])
+
+        newer, older, item = cart("cents", "count"), codec_of(cart("cents")), {"cents": 5, "count": 2}
+        stored = codec_of(Union[newer, int]).dump(newer(item))
+        self.assertEqual(older.dump(*older.load_state(stored)), {"item": item})

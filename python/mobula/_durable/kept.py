@@ -45,13 +45,18 @@ class Kept:
         new = [it for key, it in present.items() if key not in self._records]
         records = {key: self._records.get(key) or Record(it, {}) for key, it in present.items()}
         holders = _holders_of_values(new) if gone else {}
-        for original, unknown, details in gone:
+        for original, unknown, details, has_table in gone:
             copies = _copies_of(original, holders) or _only_successor(original, gone, new)
             if len(copies) > 1 or (copies and records[id(copies[0])].unknown):
                 raise _unclear(original, unknown)
             for copy in copies:
-                records[id(copy)] = Record(copy, unknown, details)
+                records[id(copy)] = Record(copy, unknown, details, has_table)
         self._records = records
+
+    def needs_table(self, value: Any) -> bool:
+        """Whether any object in this value has unknown fields that came with a table of classes."""
+        records = (self._records.get(id(it)) for it in objects_in(value))
+        return any(record.unknown and record.has_table for record in records if record)
 
     def add_to(self, stored: dict[Any, Any], value: Any) -> None:
         """Adds the unknown fields of an object to its stored form."""

@@ -49,6 +49,8 @@ class Record(NamedTuple):
     unknown: dict[Any, Any]
     #: What is stored about those fields: the entries "unset" and "replaced" of `details.py`.
     details: Details = NO_DETAILS
+    #: Whether a stream has stored them with a table of classes, which it leaves out where it can.
+    has_table: bool = False
 
 
 class Reading:

@@ -271,7 +271,7 @@ def _dataclass(kind: Any, owner: StateCodec) -> Codec:
     def load(stored: Any) -> Any:
         if _has_names(stored):
             # Another release has declared a union here.
-            return _read(reader_of(kind), owner, stored)
+            return _read(reader_of(kind), owner, stored, keeps_table=False)
         stored = past.updated(_exactly(dict, stored))
         names, fields = stored.keys() & codecs.keys(), {}
         try:
@@ -323,7 +323,10 @@ def _other(kind: Any, owner: StateCodec) -> Codec:
             raise Mismatch("has a value that would come back changed")
         if trip.losses:
             report_losses(f"a {name_of(kind)} in the state of a stream", trip.losses)
-        is_kept = owner.kept is not None and not table_of(named).keys().isdisjoint(("members", "details"))
+        # An unknown field may be a union, in which even the lack of a name tells a dict from a record.
+        is_kept = owner.kept is not None and (
+            owner.kept.needs_table(value) or not table_of(named).keys().isdisjoint(("members", "details"))
+        )
         if not (trip.reading.needs_names or is_kept) or (
             type(value) not in PLAIN and _is_clear(read, named, value)
         ):
@@ -332,15 +335,17 @@ def _other(kind: Any, owner: StateCodec) -> Codec:
         is_flat = is_record(type(value)) and type(plain) is dict
         return {**(bare(named) if is_flat else {VALUE: bare(named)}), NAMES: table_of(named)}
 
-    return Codec(dump, partial(_read, read, owner))
+    return Codec(dump, partial(_read, read, owner, keeps_table=True))
 
 
-def _read(read: Reader, owner: StateCodec, stored: Any) -> Any:
+def _read(read: Reader, owner: StateCodec, stored: Any, keeps_table: bool) -> Any:
+    """`keeps_table` says whether the caller can write a table of classes in the same place again."""
     if not _has_names(stored):
         return read(stored, owner.reading)
     fields = {key: it for key, it in stored.items() if key != NAMES}
     reading = Reading(Rules(has_names=True, is_accepted=True))
     value = read(with_table(fields.get(VALUE, fields), stored[NAMES]), reading)
+    reading.records = [it._replace(has_table=keeps_table) for it in reading.records]
     owner.reading.adopt(reading)
     return value
 
