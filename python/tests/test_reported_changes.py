@@ -5,6 +5,7 @@ import datetime as dt
 import json
 import sys
 import unittest
+from collections import OrderedDict, UserDict
 from decimal import Decimal
 from itertools import product
 from typing import Annotated, Any, Generic, Optional, TypeVar, Union
@@ -173,6 +174,20 @@ class Classes(Reports):
             data, order = written(define(flavour, "Sale", cents=5)()), define(flavour, "Order", cents=0)
             self.assertEqual(self.assert_warns("stored as Sale", values.decode, data, order).cents, 5)
             values.decode(data, define(flavour, "Order", {"__former_names__": ("Sale",)}, cents=0), self.fail)
+
+    def test_a_signal_of_an_unknown_class_is_reported_if_a_union_reads_it_as_a_dict(self):
+        def received(answer, kind, **options):
+            # In a model, pydantic chooses the member.
+            data = values.encode_signal("it", {"answer": answer})
+            return values.decode_sent(data, kind, is_new=True, **options)
+
+        verdict = dataclasses.make_dataclass("Verdict", ["by"])
+        union = Union[dict[str, str], dataclasses.make_dataclass("Cancel", []), Decision]
+        for kind in dict[str, union], pydantic.create_model("Reply", answer=(union, ...)):
+            read = self.assert_warns("type Verdict, and is read as a dict", received, verdict("anna"), kind)
+            self.assertEqual(dict(read), {"answer": {"by": "anna"}})
+            for mapping in {"by": "anna"}, OrderedDict(by="anna"), UserDict(to="anna"):
+                self.assertEqual(dict(received(mapping, kind, warn=self.fail)), {"answer": mapping})
 
     def test_a_stored_subclass_meets_a_deploy(self):
         data, here = written(Rejected("anna"), Decision), {"__module__": __name__}

@@ -188,6 +188,8 @@ class _Review:
             if is_record(kind) and len({it for it in members.values() if is_record(it)}) > 1:
                 raise other_class(stored.name, kind.__name__)
             self.reading.check_other_name(stored, kind)
+        if kind is dict:
+            self.reading.note_dict(stored, members.values())
         return None
 
     def _read_as(self, kind: Any, stored: Any) -> Any:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Any, Callable, NamedTuple
+from typing import Any, Callable, NamedTuple, get_origin
 
 from .attributes import restore_attributes
-from .classes import class_beside, is_record, names_of, past_of
+from .classes import class_beside, is_record, keys_of, names_of, past_of
 from .details import Details, with_details
 from .names import NO_DETAILS, Named, as_named, named_parts
 from .origins import note_stored
@@ -141,6 +141,15 @@ class Reading:
             remedy = remedy if other is None else "declare a union of the classes"
             verb = "sent" if self.rules.is_sent else "stored"
             self.doubts.append(f"was {verb} as {named.name}, and is read as {kind.__name__}: {remedy}")
+
+    def note_dict(self, named: Named, members: Collection[Any]) -> None:
+        """Notes a value that a union reads as a dict, although it has the fields of one of its records."""
+        if type(named.content) is not dict or named.name in ("OrderedDict", "Counter", "defaultdict"):
+            return
+        for kind in filter(is_record, (get_origin(it) or it for it in members)):
+            if (keys := set(keys_of(kind).values())) and keys <= named.content.keys():
+                remedy = f'if {kind.__name__} is its new name, give it `__former_names__ = ("{named.name}",)`'
+                self.doubts.append(f"was of type {named.name}, and is read as a dict: {remedy}")
 
     def note_fields(self, record: Any, stored: Any, content: dict[Any, Any], fields: dict[str, Any]) -> None:
         """Like `note`, for a dataclass with these `fields` that was read from this `content`."""

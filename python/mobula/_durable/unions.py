@@ -37,6 +37,8 @@ def union_reader(options: list[Option]) -> Reader:
             return members[0][1](stored, reading)
         fit = _member(members, stored, reading)
         reading.adopt(fit.trial)
+        if type(stored) is Named and type(fit.value) is dict:
+            reading.note_dict(stored, [kind for kind, _ in members])
         # A scalar is always read as the member that is its own type, if there is one.
         reading.needs_names |= has_classes and not (type(stored) in SCALARS and fit.kind is type(stored))
         return fit.value
