@@ -22,6 +22,8 @@ from .annotations import holds_globals
 from .reach import read_globals
 
 PLAIN = frozenset({type(None), bool, int, float, complex, str})
+# `features/data/src/output/plan.rs` knows these words.
+WITH_IMPORTS = " with the imports "
 # All threads share the limit, so a second thread would raise it further, and restore the raised one.
 _recursion_limit = threading.RLock()
 
@@ -43,15 +45,17 @@ def version_of_stage(code: Any, plan: str = "") -> str:
     """
     from .late_imports import with_imports
 
-    if plan and sys.version_info >= (3, 14) and (earlier := version_of(code)) in plan:
-        return earlier
+    if plan and sys.version_info >= (3, 14):
+        earlier = version_of(code)
+        # Without annotations in the code, a version with imports begins with the earlier one.
+        if earlier in plan.replace(f"{earlier}{WITH_IMPORTS}", ""):
+            return earlier
     digests = WithoutAnnotations()
     version = digests.of_deep(code).hex()[:12]
     covered = {name: digests.modules[name] for name in sorted(digests.covered)}
     codes = [value for value, _ in digests.known.values() if isinstance(value, CodeType)]
     late = [it.text for name, it in sorted(with_imports(covered, codes).items()) if name not in covered]
-    # `features/data/src/output/plan.rs` knows these words.
-    return f"{version} with the imports {digest(late).hex()[:12]}" if late else version
+    return f"{version}{WITH_IMPORTS}{digest(late).hex()[:12]}" if late else version
 
 
 def texts_in(code: Any) -> set[str]:
