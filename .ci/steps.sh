@@ -396,7 +396,8 @@ ray_tests() {
 
 ray_data_tests() {
     has_ray_source ray_data_tests || return 0
-    environment python3 ray_data pytest pytest-timeout pytest-lazy-fixtures fsspec pandas pillow pyarrow requests
+    environment python3 ray_data pytest pytest-timeout pytest-lazy-fixtures fsspec pandas pillow pyarrow requests \
+        typing_extensions
     ray_programs ray_data run.py ray_data "$RAY_SOURCE/python/ray/data/tests"
 }
 
