@@ -32,6 +32,11 @@ FOLDER = TARGET / "upgrade" / "rust"
 OF_THE_RELEASE = re.compile(r"(?!.*Cargo\.(toml|lock)$)((?!src/)[^/]+/)*?(tests|examples|docs|rigs)/")
 #: These two look for files in the target folder, whose layout depends on the version of Cargo.
 OF_THE_TOOLCHAIN = ("tests/cluster/methods/compiler.rs", "tests/gpu/src/tests.rs")
+#: A user's program has its own postcard and rcgen. These tests get those of the checkout, which are newer.
+RENAMED_BY_LIBRARIES = {
+    "postcard::to_allocvec": "postcard::to_vec",
+    ".key_pair.serialize_pem": ".signing_key.serialize_pem",
+}
 #: These two read the source and call the private decoders.
 PRIVATE = ("tidy", "corpus")
 PUBLIC = tiers.Tier(
@@ -66,9 +71,9 @@ def overlay() -> Path:
         names = [str(file.relative_to(release)) for file in release.rglob("*")]
         names = [name for name in names if OF_THE_RELEASE.match(name) and name not in OF_THE_TOOLCHAIN]
         copy(release, names, root)
-    # A user's program has a postcard of its own. These tests get that of the checkout, which is newer.
     for file in (root / name for name in names if name.endswith((".rs", ".md"))):
-        file.write_text(file.read_text().replace("postcard::to_allocvec", "postcard::to_vec"))
+        for old, new in RENAMED_BY_LIBRARIES.items():
+            file.write_text(file.read_text().replace(old, new))
     return root
 
 
