@@ -263,5 +263,6 @@ pub async fn notes(puppet: &ActorRef<Msg>) -> Vec<u64> {
 
 /// A puppet on `there`.
 pub async fn puppet(node: &Node, there: &Node) -> ActorRef<Msg> {
-    node.spawn(Puppet::spec(Make::Plain).on(there.id().unwrap())).await.unwrap()
+    let spec = Puppet::spec(Make::Plain).on(there.id().unwrap());
+    node.spawn(spec.placement_timeout(PATIENCE)).await.unwrap()
 }
