@@ -30,8 +30,13 @@ from runner.main import JOBS, jobs_of, show, urgency  # noqa: E402
 FOLDER = TARGET / "upgrade" / "rust"
 #: The files that come from the release. The manifests of the crates are those of the checkout.
 OF_THE_RELEASE = re.compile(r"(?!.*Cargo\.(toml|lock)$)((?!src/)[^/]+/)*?(tests|examples|docs|rigs)/")
-#: These two look for files in the target folder, whose layout depends on the version of Cargo.
-OF_THE_TOOLCHAIN = ("tests/cluster/methods/compiler.rs", "tests/gpu/src/tests.rs")
+OF_THE_CHECKOUT = (
+    # These two look for files in the target folder, whose layout depends on the version of Cargo.
+    "tests/cluster/methods/compiler.rs",
+    "tests/gpu/src/tests.rs",
+    # It lists the places in the source that run code.
+    "tests/cluster/code/paths.rs",
+)
 #: A user's program has its own postcard and rcgen. These tests get those of the checkout, which are newer.
 RENAMED_BY_LIBRARIES = {
     "postcard::to_allocvec": "postcard::to_vec",
@@ -69,7 +74,7 @@ def overlay() -> Path:
     with tempfile.TemporaryDirectory() as folder:
         unpack(PREVIOUS, release := Path(folder))
         names = [str(file.relative_to(release)) for file in release.rglob("*")]
-        names = [name for name in names if OF_THE_RELEASE.match(name) and name not in OF_THE_TOOLCHAIN]
+        names = [name for name in names if OF_THE_RELEASE.match(name) and name not in OF_THE_CHECKOUT]
         copy(release, names, root)
     for file in (root / name for name in names if name.endswith((".rs", ".md"))):
         for old, new in RENAMED_BY_LIBRARIES.items():
