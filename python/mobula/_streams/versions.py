@@ -223,7 +223,7 @@ def _globals_in(statement: ast.stmt) -> set[str]:
     for table in tables:
         tables += table.get_children()
         # The body of a class can read a global variable before it binds the same name.
-        # Since Python 3.14, annotations have a scope of their own, which is like that of a function.
+        # Annotations, type parameters and aliases have scopes of their own, like that of a function.
         is_function = table.get_type() not in ("module", "class")
         names |= {it.get_name() for it in table.get_symbols() if it.is_global() or not is_function}
     return names
