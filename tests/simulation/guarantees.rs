@@ -12,7 +12,7 @@ use mobula::testing::{Disturbance, Program, SimulatedCluster, Simulation, eventu
 use tokio::runtime::{self, Handle};
 use tokio::time::{sleep, timeout};
 
-use crate::ledger::{Books, Ledger, Losses};
+use crate::ledger::{Books, Ledger, Losses, keys_on};
 use crate::{MILD, add_nodes};
 
 const KEYS: u64 = 3;
@@ -114,10 +114,12 @@ fn a_host_of_keys_that_stops_reports_their_loss_only_if_it_is_cut_off() {
         cluster.drain(&nodes[3]).await;
         assert!(!ledger.has_report(REPORT));
 
-        let _outage = cluster.silence(&nodes[..1]);
-        eventually(async || nodes[0].majority().reachable == 1).await;
-        ledger.book_all(&nodes[0]).await;
-        cluster.drain(&nodes[0]).await;
+        // With some seeds, a node owns none of the keys, and then has nothing to report.
+        let host = nodes[..3].iter().max_by_key(|node| keys_on(node)).unwrap();
+        let _outage = cluster.silence(std::slice::from_ref(host));
+        eventually(async || host.majority().reachable == 1).await;
+        ledger.book_all(host).await;
+        cluster.drain(host).await;
         assert!(ledger.has_report(REPORT));
     });
 }

@@ -159,6 +159,11 @@ impl Losses {
     }
 }
 
+/// Returns how many accounts with a key this node owns.
+pub(crate) fn keys_on(node: &Node) -> usize {
+    node.keyed_status::<Account>().map_or(0, |status| status.keys)
+}
+
 /// Returns a tree of accounts.
 pub(crate) fn tree(name: &str) -> SupervisorSpec {
     let tree = Supervisor::spec(Strategy::OneForOne).named(name).on_cluster();
