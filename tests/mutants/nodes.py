@@ -57,6 +57,12 @@ MUTANTS: list[tuple[str, str, str, str]] = [
         "(replica.promised != *promised && false) ||",
     ),
     (
+        "late_copy_of_a_shard_is_kept",
+        "features/keyed/src/takeover.rs",
+        "if replica.promised != Some((term, self.me)) {",
+        "if replica.promised != Some((term, self.me)) && false {",
+    ),
+    (
         "receiver_of_topics_counts_as_ended",
         NODE + "routing/routes.rs",
         "control.id() != actor",

@@ -138,14 +138,20 @@ impl<A: Kind> Shards<A> {
         let claim = |reply| Request::Claim { shards: shards.to_vec(), term, reply };
         let copies = self.ask(host, claim).await??;
         let copies = shards.iter().filter(|shard| copies.contains(shard));
-        join_all(copies.map(|shard| self.merge_copy(host, *shard))).await.into_iter().collect()
+        let merged = copies.map(|shard| self.merge_copy(host, *shard, term));
+        join_all(merged).await.into_iter().collect()
     }
 
-    async fn merge_copy(&self, host: NodeId, shard: Shard) -> Option<()> {
+    async fn merge_copy(&self, host: NodeId, shard: Shard, term: u64) -> Option<()> {
         let mut next = Some(String::new());
         while let Some(from) = next {
             let page = self.ask(host, |reply| Request::Read { shard, from, reply }).await?;
-            self.replicas.get(shard).merge(page.entries);
+            let mut replica = self.replicas.get(shard);
+            // A later owner tells this node only once to discard its copy, and a drain waits for that.
+            if replica.promised != Some((term, self.me)) {
+                return None;
+            }
+            replica.merge(page.entries);
             next = page.next;
         }
         Some(())
