@@ -203,22 +203,28 @@ impl<P: Peer> Swim<P> {
     fn is_over(&mut self, now: Time) -> bool {
         self.death_reports.retain(|peer, _| self.connections.contains_key(peer));
         let connections = self.voting_connections();
+        let has_vote = |peer: P| connections.contains(&peer) && !self.considers_dead(peer);
         // Reports of a smaller side that is dead to this node do not count.
         let reports = self.death_reports.iter().filter(|(peer, report)| {
-            let has_vote = connections.contains(peer) && !self.considers_dead(**peer);
-            self.is_accused_by(now, **peer) && (report.is_larger || has_vote)
+            self.is_accused_by(now, **peer) && (report.is_larger || has_vote(**peer))
         });
         let majority = connections.len() / 2 + 1;
         if self.is_large() {
             return reports.count() >= ACCUSERS_MAX.min(majority);
         }
+        // The two counts are not added. In a tie, that would end members of both sides.
+        let votes = reports.clone().filter(|(peer, _)| has_vote(**peer)).count();
+        let larger = reports.filter(|(_, report)| report.is_larger);
+        if votes.max(larger.clone().count()) >= majority {
+            return true;
+        }
         // Restarted nodes connect to both sides, so the reports may never become a majority.
-        let larger = reports.clone().filter(|(_, report)| report.is_larger && report.is_settled());
+        let larger = larger.filter(|(_, report)| report.is_settled());
         // A node that is alone waits for no second report: a newcomer may be the only one to which it looks smaller.
         // Neither does a minority that was retired, since the majority may have shrunk to one node.
         let is_retired = larger.clone().any(|(_, it)| it.has_retired) && self.lacks_majority();
         let needed = if self.count_side(now) <= 1 || is_retired { 1 } else { 2 };
-        reports.count() >= majority || larger.count() >= needed
+        larger.count() >= needed
     }
 
     /// Handles the notice of a member that a later node with the same key has taken the place of this

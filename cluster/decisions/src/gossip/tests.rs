@@ -266,6 +266,16 @@ fn steps_down(mut gossip: Gossip<u32>, reports: &[(u32, u32)]) -> bool {
     out.contains(&Output::Event(Event::SelfDeclaredDead { boot: BOOT }))
 }
 
+// G-5: of the other side, node 0 wins the tie against this node, and node 3 has not been declared dead yet.
+#[test]
+fn a_won_tie_and_a_vote_are_not_added_up_to_a_majority() {
+    let mut gossip = node_among(&[0, 2, 3], &[], &[0]);
+    let fenced = || Body::Fenced { boot: BOOT, alive: 2 };
+    assert_eq!(frame(&mut gossip, 20_000, 3, Vec::new(), fenced()), []);
+    assert_eq!(frame(&mut gossip, 20_001, 0, Vec::new(), fenced()), []);
+    assert!(steps_down(gossip, &[(0, 2), (2, 2), (3, 2)]));
+}
+
 // G-5: visitors of 0.5.0 count themselves.
 #[test]
 fn the_size_that_visitors_report_counts_only_if_a_resident_reports_a_larger_side_too() {
