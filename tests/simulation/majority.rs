@@ -185,6 +185,17 @@ fn a_script_that_has_just_connected_neither_gives_a_majority_nor_takes_it() {
     });
 }
 
+/// QU-1.
+#[test]
+fn a_node_that_joins_a_minority_counts_the_dead_from_its_start() {
+    Simulation::new().seeds(0..8).repeat_first(0).run(async |cluster| {
+        let nodes = add_nodes(cluster, 4, &plain()).await;
+        kill(cluster, &nodes[1..]).await;
+        let new = cluster.member().join(nodes[0].addresses()).start().await.unwrap();
+        assert!(!mobula::extension::reaches_majority(&new).await);
+    });
+}
+
 /// KJ-1, KJ-2.
 #[test]
 fn hosts_without_a_majority_are_not_ready_and_keep_every_key_through_a_deploy() {
@@ -261,7 +272,7 @@ fn a_new_host_serves_beside_hosts_that_have_only_lost_nodes_without_keys() {
         let first = cluster.add(&program).await;
         kill(cluster, &add_nodes(cluster, 3, &plain()).await[1..]).await;
         let new = cluster.add(&program).await;
-        assert_eq!(count(&new), (2, 5, None));
+        eventually(async || count(&new) == (2, 5, None)).await;
         eventually(async || first.is_ready() && new.is_ready()).await;
         for key in 0..KEYS {
             assert_eq!(first.keyed::<Account>(key.to_string()).add(key).await, Ok(key));

@@ -226,6 +226,13 @@ impl<P: Peer> Gossip<P> {
         self.swim.is_large()
     }
 
+    /// Whether this node has compared its table with that of another member. Until then, it may know only the
+    /// members to which it is connected.
+    #[must_use]
+    pub fn has_compared(&self) -> bool {
+        self.swim.complete
+    }
+
     /// Whether actors should be placed on a member, depending on how often it has failed (FL-1).
     #[must_use]
     pub fn trust(&self, now: Time, key: P) -> Trust {

@@ -302,7 +302,7 @@ impl Peers {
     pub(crate) fn gossip(&self, input: Input<PeerKey>) {
         let mut driven = self.membership.driven();
         let mut out = Vec::new();
-        let before = driven.gossip.poll_timeout();
+        let (before, had_compared) = (driven.gossip.poll_timeout(), driven.gossip.has_compared());
         driven.gossip.handle(self.membership.now(), input, &mut out);
         let (mut news, mut has_new_visitor) = (Vec::new(), false);
         let mut out = VecDeque::from(out);
@@ -336,7 +336,11 @@ impl Peers {
         let has_mesh_changed = self.membership.is_large() != driven.gossip.is_large();
         self.set_large(driven.gossip.is_large());
         let rescheduled = driven.gossip.poll_timeout() != before;
+        let is_first_comparison = driven.gossip.has_compared() && !had_compared;
         drop(driven);
+        if is_first_comparison {
+            self.changed.notify_waiters();
+        }
         if rescheduled {
             self.membership.rescheduled.notify_one();
         }

@@ -146,6 +146,9 @@ impl Peers {
     }
 
     async fn ask_all(&self) -> Result<(), Minority> {
+        // A new node hears of the dead only with its first table of members.
+        let has_compared = || self.membership.driven().gossip.has_compared();
+        self.hears_soon(|| has_compared() || self.membership.is_alone()).await;
         if self.membership.majority().spare().is_none() {
             // A new node hears of the dead before it hears that they are retired.
             self.learn_of_retirements().await;
