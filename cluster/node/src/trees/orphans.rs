@@ -9,6 +9,7 @@
 //!   root.
 //! - **OP-2** Only a run whose home is gone or has released its tree is adopted, and only if it is still active or
 //!   waits to move. From then on, its end and its checkpoints are reported to the new home.
+//! - **OP-3** A tree on the cluster adopts no run if its council has a checkpoint of a later one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -240,17 +241,20 @@ impl Trees {
     pub(crate) fn end_others(&self, found: Vec<(NodeId, Orphan)>) {
         let newest =
             BTreeSet::from_iter(previous_children(&found).into_iter().map(|it| (it.actor, it.run)));
-        for (node, Orphan { actor, epoch, .. }) in found {
+        for (node, orphan @ Orphan { actor, epoch, .. }) in found {
             // An adopted run may have ended since, and its messages then wait for the next one.
             let is_adopted = newest.contains(&(actor, Some((epoch, node))))
                 && self.routing.children.epoch(actor) >= Some(epoch);
             if !is_adopted {
-                let exit = Exit::Shutdown;
-                self.peers
-                    .tell(node, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: false });
-                self.peers.tell(node, HostingMsg::Retire { actor, epoch });
+                self.end_orphan(node, &orphan);
             }
         }
+    }
+
+    pub(super) fn end_orphan(&self, host: NodeId, orphan: &Orphan) {
+        let (actor, epoch, exit) = (orphan.actor, orphan.epoch, Exit::Shutdown);
+        self.peers.tell(host, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: false });
+        self.peers.tell(host, HostingMsg::Retire { actor, epoch });
     }
 
     /// Lets actors whose home is dead continue for a while, and then ends them (OP-1).

@@ -1,5 +1,5 @@
-//! What a council stores about each child: its identity, its newest checkpoint and, if the child was added
-//! at run time, its spec.
+//! What a council stores about each child: its identity, its newest checkpoint, the run that wrote that checkpoint and,
+//! if the child was added at run time, its spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +15,7 @@ use crate::members::boot::unix_ms;
 use crate::routing::roots::Founded;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
+use crate::trees::orphans::Orphan;
 use crate::trees::retained::{RETAINED, retained_kinds};
 use crate::trees::root::SPEC;
 use crate::trees::stored_spec::{StoredChild, StoredSpec, decode_with_args};
@@ -25,6 +26,8 @@ const ADDED: &str = "added/";
 const IDENTITY: &str = "child/";
 /// The same for their checkpoints.
 const STATE: &str = "state/";
+/// The same for the runs that wrote those checkpoints. Nodes of 0.5.0 keep these facts, but do not update them.
+const WRITER: &str = "writer/";
 /// The checkpoint of a Python actor without state. It only shows that the constructor has once succeeded.
 pub(super) const NO_STATE: &[u8] = &[0, 0];
 /// The key of the time at which the tree was founded.
@@ -58,6 +61,10 @@ fn identity_of(child: &str) -> String {
 
 pub(super) fn state_of(child: &str) -> String {
     format!("{STATE}{child}")
+}
+
+fn writer_of(child: &str) -> String {
+    format!("{WRITER}{child}")
 }
 
 fn spec_of(child: &str) -> String {
@@ -99,6 +106,19 @@ impl Trees {
         }
     }
 
+    /// Records that this run of a child writes its checkpoints from now on.
+    pub(super) fn record_writer(&self, id: &CouncilId, child: &str, actor: ActorId, epoch: Epoch) {
+        self.step_council(id, Input::Write(writer_of(child), encoded(&(actor, epoch))));
+    }
+
+    /// Whether a later run of the same actor has stored a checkpoint. A root starts one if it takes the host of the
+    /// orphan for dead, which may be an error (OP-3).
+    pub(super) fn is_outdated(&self, id: &CouncilId, orphan: &Orphan) -> bool {
+        let writer = self.councils.fact(id, &writer_of(&orphan.child));
+        let writer = writer.and_then(|bytes| postcard::from_bytes::<(ActorId, Epoch)>(&bytes).ok());
+        writer.is_some_and(|(actor, epoch)| actor == orphan.actor && epoch > orphan.epoch)
+    }
+
     /// Records that a tree is founded now.
     pub(super) fn record_founding(&self, id: &CouncilId) {
         self.step_council(id, Input::Write(FOUNDED.into(), encoded(&unix_ms())));
@@ -124,7 +144,7 @@ impl Trees {
 
     /// Removes all records of a child, except its entry in the original spec of the tree.
     pub(super) fn erase_child(&self, id: &CouncilId, child: &str) {
-        self.remove_facts(id, &[spec_of(child), identity_of(child), state_of(child)]);
+        self.remove_facts(id, &[spec_of, identity_of, state_of, writer_of].map(|key| key(child)));
     }
 
     /// Removes facts in one write, if the council has any of them.

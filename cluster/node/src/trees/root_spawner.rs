@@ -3,7 +3,7 @@
 //! Invariant **RW-1**: a child that is added at run time is recorded from its successful start until it has
 //! stopped for good, so the next root neither loses it nor starts it a second time.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use mobula_actors::carrier::{BoxFuture, Carrier};
@@ -203,7 +203,8 @@ impl RootSpawner {
 
     fn recorder(&self, child: &str, watch: Arc<dyn Watch>) -> Arc<dyn Watch> {
         let trees = Arc::downgrade(self.trees());
-        Arc::new(CheckpointRecorder { trees, id: self.id.clone(), child: child.into(), watch })
+        let (id, writer) = (self.id.clone(), AtomicU64::new(Epoch(1).0));
+        Arc::new(CheckpointRecorder { trees, id, child: child.into(), writer, watch })
     }
 }
 
@@ -252,6 +253,8 @@ struct CheckpointRecorder {
     trees: Weak<Trees>,
     id: CouncilId,
     child: String,
+    /// The latest epoch that was recorded as the writer. The first run needs no record, since it replaces none.
+    writer: AtomicU64,
     watch: Arc<dyn Watch>,
 }
 
@@ -260,6 +263,11 @@ impl Watch for CheckpointRecorder {
         let Notice::Checkpoint { actor, epoch, sequence, state, stored } = notice else {
             return self.watch.notice(notice);
         };
+        if self.writer.fetch_max(epoch.0, Ordering::Relaxed) < epoch.0
+            && let Some(trees) = self.trees.upgrade()
+        {
+            trees.record_writer(&self.id, &self.child, actor, epoch);
+        }
         let (trees, id, key) = (self.trees.clone(), self.id.clone(), state_of(&self.child));
         let kept = state.clone();
         let stored = Box::new(move || {

@@ -80,15 +80,18 @@ impl Placer {
         root.declarers.lock().extend(members.into_iter().map(|member| (member, BTreeSet::new())));
         trees.councils.set_root(id, root.clone());
         let recorded = trees.recorded_children(id, term, &stored, inherited);
-        let orphans = trees.find_orphans_of(&id.name, &stored).await;
+        let found = trees.find_orphans_of(&id.name, &stored).await;
+        let (outdated, orphans): (Vec<_>, Vec<_>) =
+            found.iter().cloned().partition(|(_, orphan)| trees.is_outdated(id, orphan));
         let running = previous_children(&orphans);
-        inherited.extend(trees.inherit_orphans(&id.name, &orphans, &running).await);
+        inherited.extend(trees.inherit_orphans(&id.name, &found, &running).await);
         let former = trees.newest(id, term, recorded, running);
         trees.leave_out_lost(id, &root, &mut stored, &former);
         let tree = self.raise(id, &root, &stored, stored.spec(trees)?, former).await;
         let tree = tree.map_err(|error| error.to_string())?;
         trees.follow_declarations();
         trees.end_others(orphans);
+        outdated.iter().for_each(|(host, orphan)| trees.end_orphan(*host, orphan));
         Ok(tree)
     }
 }
