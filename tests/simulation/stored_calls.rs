@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use mobula::actors::OnPartition::{Restart, Wait};
 use mobula::net::Identity;
+use mobula::prelude::Node;
 use mobula::testing::Disturbance::{self, DeadVisitor, LateStart, LoneSeed, Partition, Replace};
 use mobula::testing::{Program, SimulatedCluster, Simulation, eventually};
 use tokio::time::sleep;
@@ -17,6 +18,7 @@ const TIME_FOR_COPIES: Duration = Duration::from_secs(3);
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
 /// Shorter than many faults, so that a node which starts late goes on alone.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
+const MISSING_SEED: &str = "127.0.0.1:9001";
 
 fn simulate(seeds: u64, test: impl AsyncFn(&SimulatedCluster) + Send + Sync + 'static) {
     Simulation::new().seeds(0..seeds).repeat_first(0).run(test);
@@ -182,6 +184,76 @@ fn hosts_that_restart_together_report_the_keys_that_they_have_lost() {
             join_all(keys.iter().map(&start)).await
         };
         Ledger::open(cluster, books).await.audit(Losses::Reported, restart).await;
+    });
+}
+
+/// KO-3.
+#[test]
+fn a_host_that_has_begun_alone_is_reported_if_it_has_served_keys() {
+    simulate(2, async |cluster| {
+        let ledger = open(cluster, 3, Books::Keys(Restart)).await;
+        let (lone, has_served) = (begin_alone(cluster).await, cluster.seed() % 2 == 0);
+        if has_served {
+            ledger.book_all(&lone).await;
+        }
+        let _seed = start_missing_seed(cluster, &lone).await;
+        let hosts = [cluster.nodes(), vec![lone]].concat();
+        eventually(async || hosts.iter().all(|host| ledger::is_settled_among(host, 4))).await;
+        assert_eq!(ledger.has_report(ledger::KEYS_WERE_APART), has_served);
+    });
+}
+
+/// KO-2.
+#[test]
+fn the_empty_shards_of_a_host_that_has_begun_alone_hide_no_loss() {
+    simulate(2, async |cluster| {
+        let ledger = open(cluster, 3, Books::Keys(Restart)).await;
+        let (lone, hosts) = (begin_alone(cluster).await, cluster.nodes());
+        hosts[1..].iter().for_each(|host| cluster.pause(host));
+        let _seed = start_missing_seed(cluster, &lone).await;
+        hosts[1..].iter().for_each(|host| cluster.kill(host));
+        eventually(async || [&hosts[0], &lone].iter().all(|it| ledger::is_settled_among(it, 2)))
+            .await;
+        assert!(ledger.has_report("start with empty state"));
+    });
+}
+
+/// Starts a host whose only seed does not run yet.
+async fn begin_alone(cluster: &SimulatedCluster) -> Node {
+    let host = Books::Keys(Restart).host_on(cluster.member());
+    let host = host.join([MISSING_SEED]).join_timeout(JOIN_TIMEOUT).start().await.unwrap();
+    eventually(async || ledger::is_settled_among(&host, 1)).await;
+    host
+}
+
+/// Starts that seed as a member of the cluster, and waits until the lone host has met the first node.
+async fn start_missing_seed(cluster: &SimulatedCluster, lone: &Node) -> Node {
+    let first = cluster.nodes().remove(0);
+    let seed = cluster.member().listen(MISSING_SEED).join(first.addresses());
+    let seed = seed.start().await.unwrap();
+    eventually(async || first.members().iter().any(|it| Some(it.node) == lone.id())).await;
+    seed
+}
+
+/// OP-3. The root starts the children of a healthy host anew, while their old runs go on there.
+#[test]
+fn the_next_root_adopts_no_run_that_a_mistaken_root_has_replaced() {
+    simulate(8, async |cluster| {
+        let nodes = add_nodes(cluster, 3, &Program::new(|node| Books::Tree.host_on(node))).await;
+        let (root, others) = nodes.split_first().unwrap();
+        root.supervise(ledger::tree(ledger::TREE)).await.unwrap();
+        sleep(TIME_FOR_COPIES).await;
+        let ledger = Ledger::open(cluster, Books::Tree).await;
+
+        let outage = cluster.silence(&nodes[..1]);
+        eventually(async || !root.majority().dead.is_empty()).await;
+        drop(outage);
+        ledger.book_all(root).await;
+        sleep(Duration::from_secs(1)).await;
+        // In a council of two, the root confirms checkpoints even if the other member has declared it dead.
+        let is_dead = others.iter().any(|node| !node.majority().dead.is_empty());
+        let losses = if is_dead { Losses::Reported } else { Losses::None };
+        ledger.audit(losses, async { cluster.kill(root) }).await;
     });
 }
 

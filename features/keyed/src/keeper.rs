@@ -219,7 +219,8 @@ impl KeyCheckpoints {
             .unwrap_or_else(|| (term, count.saturating_add(1)));
         let answers = self.checkpointed_answers();
         let entry = Entry { version, written_at: now(), answers, ..entry };
-        if is_owner {
+        if is_owner && let Some(ownership) = &replica.ownership {
+            self.replicas.first_hosts.get_or_init(|| ownership.consulted.clone());
             let writes = self.writes.clone();
             replica.write(
                 &self.key,

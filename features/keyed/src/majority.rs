@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::VIEW_INTERVAL;
-use crate::protocol::{PAGE_BYTES, Request, Trace};
+use crate::protocol::{PAGE_BYTES, Request};
 use crate::sharding::{Shard, View};
 use crate::shards::Shards;
 
@@ -121,8 +121,7 @@ impl<A: Kind> Shards<A> {
         }
         drop(node);
         let mut copies = Vec::new();
-        for shard in (0..=Shard::MAX).filter(|shard| self.replicas.get(*shard).trace == Trace::Copy)
-        {
+        for shard in (0..=Shard::MAX).filter(|shard| self.replicas.get(*shard).trace.is_copy()) {
             let owner = view.owner(shard);
             let heirs = [owner, owner.and_then(|owner| view.backup(shard, owner))];
             copies.extend(heirs.into_iter().flatten().map(|heir| self.pass_copy(shard, heir)));

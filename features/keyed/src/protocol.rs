@@ -56,7 +56,7 @@ pub(crate) enum Request {
     /// Keep these entries for the next owner, whoever that is. Nodes of 0.5.0 lack this request.
     Keep { shard: Shard, entries: Vec<(String, Entry)>, reply: Reply<()> },
     /// Say what is known of each of these shards. Nodes of 0.5.0 lack this request.
-    Traces { shards: Vec<Shard>, reply: Reply<Vec<Trace>> },
+    Traces { shards: Vec<Shard>, reply: Reply<Traces> },
 }
 
 /// What a host knows of the state of a shard, from the least to the most.
@@ -64,10 +64,27 @@ pub(crate) enum Request {
 pub(crate) enum Trace {
     #[default]
     None,
+    /// It has begun the shard while it knew no other host, so its copy says nothing about an earlier state.
+    Alone,
     /// It was told that two other hosts have the shard.
     Elsewhere,
     /// It has owned the shard or been its backup, and has not been told to drop its copy.
     Copy,
+}
+
+impl Trace {
+    pub(crate) fn is_copy(self) -> bool {
+        matches!(self, Self::Alone | Self::Copy)
+    }
+}
+
+/// What a host knows of the shards that another one is about to claim.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Traces {
+    /// One trace for each shard.
+    pub(crate) traces: Vec<Trace>,
+    /// Whether the host has stored a checkpoint before it met the one that asks.
+    pub(crate) has_served_before: bool,
 }
 
 /// A key whose actor, checkpoint or messages are still on a previous owner of its shard.

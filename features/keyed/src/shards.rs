@@ -37,6 +37,8 @@ pub(crate) struct Replicas {
     /// When the first item of any agenda is due.
     pub(crate) alarm: watch::Sender<Millis>,
     pub(crate) subscribers: OnceLock<Weak<dyn Subscribers>>,
+    /// The hosts that this node had consulted when it stored its first checkpoint in memory.
+    pub(crate) first_hosts: OnceLock<Vec<NodeId>>,
 }
 
 impl Replicas {
@@ -52,6 +54,7 @@ impl Replicas {
             journal: OnceLock::new(),
             alarm,
             subscribers: OnceLock::new(),
+            first_hosts: OnceLock::new(),
         }
     }
 
@@ -154,9 +157,7 @@ impl<A: Kind> Shards<A> {
                 self.replicas.get(shard).keep(entries);
                 reply.send(());
             }
-            Request::Traces { shards, reply } => {
-                reply.send(shards.iter().map(|shard| self.replicas.get(*shard).trace).collect());
-            }
+            Request::Traces { shards, reply } => reply.send(self.traces(&shards, from)),
             Request::Discard { shards, reply } => {
                 for (shard, term) in shards {
                     self.if_owner(shard, term, from, Replica::clear);

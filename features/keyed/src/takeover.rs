@@ -3,7 +3,10 @@
 //! - **KO-1** A node claims a shard only if no other claim has reached it since it asked for the handover. The hosts
 //!   have agreed to end the ownership that they had then, and a later owner would lose its running actors.
 //! - **KO-2** A node that finds no copy of a shard logs an error if it, or another host, knows that there was one.
+//! - **KO-3** Two hosts log an error if each has stored a checkpoint before it met the other. In one cluster, the later
+//!   host consults the earlier one first.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::{join, join_all};
@@ -12,7 +15,7 @@ use mobula_actors::id::NodeId;
 use mobula_node::extension::is_of_previous_release;
 
 use crate::limits::VIEW_INTERVAL;
-use crate::protocol::{Leaver, Request, Trace};
+use crate::protocol::{Leaver, Request, Trace, Traces};
 use crate::replica::{Ownership, Progress};
 use crate::sharding::{Shard, View};
 use crate::shards::Shards;
@@ -24,12 +27,13 @@ impl<A: Kind> Shards<A> {
     /// Takes over the shards that this node lacks.
     pub(crate) async fn keep_balanced(self: Arc<Self>) {
         let (mut lost, mut views) = (0, self.directory.changes());
+        let mut reported = BTreeSet::new();
         loop {
             let view = self.directory.view();
             let missing = (0..=Shard::MAX).filter(|shard| self.must_claim(*shard, &view));
             let missing: Vec<_> = missing.take(MOVING_MAX).collect();
             if !missing.is_empty()
-                && let Some(without_copy) = self.take_over(&missing, &view).await
+                && let Some(without_copy) = self.take_over(&missing, &view, &mut reported).await
             {
                 lost += without_copy;
                 continue;
@@ -65,8 +69,25 @@ impl<A: Kind> Shards<A> {
             .is_some_and(|held| view.hosts.iter().all(|host| held.consulted.contains(host)))
     }
 
-    /// Returns how many of the shards are lost (KO-2), or `None` if it has to be tried again.
-    async fn take_over(self: &Arc<Self>, shards: &[Shard], view: &View) -> Option<usize> {
+    /// Returns what this node knows of the shards that `host` is about to claim.
+    pub(crate) fn traces(&self, shards: &[Shard], host: NodeId) -> Traces {
+        let traces = shards.iter().map(|shard| self.replicas.get(*shard).trace).collect();
+        Traces { traces, has_served_before: self.has_served_before(host) }
+    }
+
+    /// Whether this node has stored a checkpoint before it met `host`.
+    fn has_served_before(&self, host: NodeId) -> bool {
+        self.replicas.first_hosts.get().is_some_and(|hosts| !hosts.contains(&host))
+    }
+
+    /// Returns how many of the shards are lost (KO-2), or `None` if it has to be tried again. `reported` has the hosts
+    /// that an error has named already (KO-3).
+    async fn take_over(
+        self: &Arc<Self>,
+        shards: &[Shard],
+        view: &View,
+        reported: &mut BTreeSet<NodeId>,
+    ) -> Option<usize> {
         let others = || view.hosts.iter().copied().filter(|host| *host != self.me);
         let promises = Vec::from_iter(shards.iter().map(|it| self.replicas.get(*it).promised));
         // A claim that leaves out a host would give outdated copies a later term.
@@ -94,15 +115,23 @@ impl<A: Kind> Shards<A> {
         let merged = join_all(others().map(|host| self.claim_and_merge(host, shards, term)));
         let traces = join_all(others().map(|host| self.ask_for_traces(host, shards)));
         let (merged, traces) = join(merged, traces).await;
+        for (host, answer) in others().zip(&traces) {
+            if answer.has_served_before && self.has_served_before(host) && reported.insert(host) {
+                tracing::error!(
+                    target: "mobula::keyed", kind = A::NAME, node = %self.me, other = %host,
+                    "two hosts have served keys apart from each other, so a key that both sides have used keeps the state of only one side: give every node seeds and start hosts only while the cluster is reachable, or give the kind the option `journal`"
+                );
+            }
+        }
         merged.into_iter().collect::<Option<()>>()?;
         let is_lost = |(index, shard): &(usize, &Shard)| {
             let replica = self.replicas.get(**shard);
-            let answers = traces.iter().map(|traces| traces.get(*index).copied());
+            let answers = traces.iter().map(|answer| answer.traces.get(*index).copied());
             let trace = answers.clone().flatten().fold(replica.trace, Trace::max);
             // A host that has not answered may have a copy without entries.
             let has_existed = (trace == Trace::Elsewhere && answers.clone().all(|it| it.is_some()))
                 || promises[*index].is_some_and(|(_, owner)| !view.hosts.contains(&owner));
-            has_existed && trace != Trace::Copy && replica.entries.is_empty()
+            has_existed && !trace.is_copy() && replica.entries.is_empty()
         };
         let lost = shards.iter().enumerate().filter(is_lost).count();
         leavers.push((self.me, self.activations.leavers(shards)));
@@ -126,9 +155,9 @@ impl<A: Kind> Shards<A> {
     }
 
     /// Returns no traces if the host does not answer, or is too old for the question.
-    async fn ask_for_traces(&self, host: NodeId, shards: &[Shard]) -> Vec<Trace> {
+    async fn ask_for_traces(&self, host: NodeId, shards: &[Shard]) -> Traces {
         if self.directory.node().is_none_or(|node| is_of_previous_release(&node, host)) {
-            return Vec::new();
+            return Traces::default();
         }
         let request = |reply| Request::Traces { shards: shards.to_vec(), reply };
         self.ask(host, request).await.unwrap_or_default()
@@ -169,7 +198,8 @@ impl<A: Kind> Shards<A> {
         if replica.promised != Some((term, self.me)) || !self.directory.owns(shard) {
             return;
         }
-        replica.trace = Trace::Copy;
+        let is_alone = replica.trace <= Trace::Alone && view.hosts == [self.me];
+        replica.trace = if is_alone { Trace::Alone } else { Trace::Copy };
         let ownership = replica
             .ownership
             .get_or_insert_with(|| Ownership { since: term, ..Ownership::default() });

@@ -4,7 +4,7 @@
 //! at the time of that loss. So a report that an account starts empty does not excuse one that lacks its last entries.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::logs::Line;
 use super::{Booking, Call, Entry, Place, TREE};
@@ -14,6 +14,7 @@ const REPORT_DELAY_MAX: Duration = Duration::from_secs(10);
 
 const KEYS_START_EMPTY: &str = "start with empty state";
 const KEY_IS_DUPLICATE: &str = "the last checkpoint of a key is lost";
+pub(crate) const KEYS_WERE_APART: &str = "have served keys apart from each other";
 const TREE_IS_LOST: &str = "lost its state";
 const TREE_IS_DUPLICATE: &str = "an older tree of this name";
 const NODE_IS_FENCED: &str = "other nodes declared this node dead";
@@ -39,7 +40,11 @@ impl History<'_> {
         }
         match self.call(lost).place {
             Place::Key(_) => !self.keys_wait && self.was_on_losing_side(lost),
-            Place::Child(_) => self.tree_reports(TREE_IS_LOST).any(|it| it.time >= booking.time),
+            Place::Child(_) => {
+                // A root that is cut off can go on after the other side has replaced it and reported that.
+                let since = self.last_time_in_one_piece(booking.time).unwrap_or(booking.time);
+                self.tree_reports(TREE_IS_LOST).any(|it| it.time >= since)
+            }
         }
     }
 
@@ -56,6 +61,7 @@ impl History<'_> {
                 let names_key = |line: &Line| line.text.contains(&format!("key=\"{key}\""));
                 let mut conflicts = self.reports(KEY_IS_DUPLICATE).filter(|it| names_key(it));
                 self.key_reports().any(is_in_time)
+                    || self.reports(KEYS_WERE_APART).any(|it| it.time >= start.time)
                     || (!self.keys_wait && conflicts.any(|it| it.time >= start.time))
             }
             Place::Child(_) => {
@@ -73,13 +79,23 @@ impl History<'_> {
         witnesses.any(|node| self.call(lost).witnesses.contains(node))
     }
 
+    /// Returns when the last entry up to this time was booked while no node took another one for dead.
+    fn last_time_in_one_piece(&self, until: Instant) -> Option<Instant> {
+        let whole = self.bookings.iter().filter(|(entry, _)| !self.call(**entry).was_split);
+        whole.map(|(_, booking)| booking.time).filter(|time| *time <= until).max()
+    }
+
     /// Without `Wait`, both sides of a partition serve all keys, and the side that is fenced loses its changes. One that
-    /// is killed first has reported that it is cut off.
+    /// is killed first has reported that it is cut off. A side with both copies of a key needs no verdict to go on.
     fn was_on_losing_side(&self, lost: Entry) -> bool {
         let Booking { time, machine, .. } = self.bookings[&lost];
-        self.call(lost).was_split
-            && (self.reports(NODE_IS_FENCED).any(|it| it.time >= time)
-                || self.key_reports().any(|it| it.machine == Some(machine)))
+        let is_own = |line: &Line| line.machine == Some(machine);
+        let fences = Vec::from_iter(self.reports(NODE_IS_FENCED).filter(|it| it.time >= time));
+        if self.call(lost).was_split {
+            !fences.is_empty() || self.key_reports().any(is_own)
+        } else {
+            fences.len() >= 2 && fences.into_iter().any(is_own)
+        }
     }
 
     fn key_reports(&self) -> impl Iterator<Item = &Line> {

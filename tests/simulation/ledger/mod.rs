@@ -23,6 +23,7 @@ use tokio::runtime::{self, Handle};
 use tokio::time::{sleep, timeout};
 
 use self::logs::Logs;
+pub(crate) use self::losses::KEYS_WERE_APART;
 use crate::MILD;
 
 pub(crate) const TREE: &str = "ledger";
@@ -164,6 +165,11 @@ pub(crate) fn keys_on(node: &Node) -> usize {
     node.keyed_status::<Account>().map_or(0, |status| status.keys)
 }
 
+/// Whether this node sees so many hosts of the accounts with a key, and has taken over and copied its shards.
+pub(crate) fn is_settled_among(node: &Node, hosts: usize) -> bool {
+    node.keyed_status::<Account>().is_some_and(|it| it.hosts == hosts && it.unsettled_shards == 0)
+}
+
 /// Returns a tree of accounts.
 pub(crate) fn tree(name: &str) -> SupervisorSpec {
     let tree = Supervisor::spec(Strategy::OneForOne).named(name).on_cluster();
@@ -198,6 +204,7 @@ impl<'a> Ledger<'a> {
         for (place, entries) in self.read_all().await {
             self.check(place, &entries, losses);
         }
+        assert!(losses == Losses::Reported || !self.has_report(KEYS_WERE_APART), "a false alarm");
         output
     }
 
