@@ -191,6 +191,12 @@ impl<P: Peer> Swim<P> {
         })
     }
 
+    /// Whether this peer has kept reporting the death of this node for longer than a dispute usually takes.
+    pub(super) fn has_long_dispute(&self, now: Time, peer: P) -> bool {
+        let is_old = |report: &DeathReport| now.since(report.since) >= IN_DOUBT_FOR;
+        self.is_accused_by(now, peer) && self.death_reports.get(&peer).is_some_and(is_old)
+    }
+
     /// Repeats the notification to all connected peers that are considered dead: the first one may
     /// have come too early or too late to count.
     pub(super) fn repeat_fences(&mut self, now: Time, out: &mut Vec<Output<P>>) {

@@ -3,7 +3,8 @@
 //!
 //! The table overstates a side: a node that is cut off probes slowly, and takes long to find all that
 //! are missing. So it pings every member when a verdict is near, and counts the members that answer. A
-//! verdict of a minority keeps that count, because the sides mix when the partition heals.
+//! verdict of a minority keeps that count, because the sides mix when the partition heals. If that does not
+//! settle a dispute in time, the present count decides.
 
 use std::collections::BTreeSet;
 
@@ -71,6 +72,8 @@ impl<P: Peer> Swim<P> {
         // A new node may have taken the verdict from either side, and loses little by a restart.
         let is_hearsay = self.is_newcomer(now) && self.considers_dead(peer);
         let at_verdict = self.side.verdicts.get(&peer).copied().or_else(|| is_hearsay.then_some(1));
+        // A node that was alone at its verdict ties with a lone peer, whose one report cannot end it.
+        let at_verdict = at_verdict.filter(|_| !self.has_long_dispute(now, peer));
         self.count_side(now).min(at_verdict.unwrap_or(u32::MAX))
     }
 

@@ -19,6 +19,27 @@ fn partitions_of_nine_nodes_heal() {
     all_heal("partitions_of_nine_nodes_heal", 9, 30);
 }
 
+/// All three may make their verdicts while they are alone, so that the sides seem equal.
+#[test]
+fn a_partition_heals_although_the_larger_side_was_briefly_split_too() {
+    for seed in first_seed()..first_seed() + 100 {
+        with_seed("a_partition_heals_although", seed, |seed| {
+            let (mut world, mut rng) = (settled(seed, 3), Rng::new(seed));
+            let [lone, one, other] = [0, 1, 2].map(|it| (it + seed as u32) % 3);
+            world.cut(lone, one);
+            world.cut(lone, other);
+            world.run_for(seconds(4).mul_f64(rng.unit()));
+            world.cut(one, other);
+            world.run_for(seconds(5));
+            world.heal(one, other);
+            world.run_for(seconds(20));
+            world.heal(lone, one);
+            world.heal(lone, other);
+            assert!(world.run_until(seconds(20), all_agree), "views differ after 20 s");
+        });
+    }
+}
+
 fn all_heal(name: &str, nodes: u32, count: u64) {
     let mut worst = Duration::ZERO;
     for seed in first_seed()..first_seed() + count {
