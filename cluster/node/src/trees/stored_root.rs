@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Seed, Spawner};
 use mobula_supervision::{ChildParts, PreviousChild, SuperviseError, SupervisorSpec, Tree, resume};
 
@@ -97,15 +97,34 @@ impl StoredRoot {
         recorded: Vec<PreviousChild>,
         dead_makers: BTreeSet<NodeId>,
     ) -> Result<Tree, SuperviseError> {
+        self.resume_after(spec, spawner, recorded, dead_makers, &BTreeMap::new()).await
+    }
+
+    /// Like [`resume`](Self::resume), for a store that knows which run of each actor has written its checkpoint.
+    /// Runs before these `writers` are ended instead of adopted.
+    ///
+    /// # Errors
+    /// As for [`Node::supervise`].
+    pub async fn resume_after(
+        &self,
+        spec: SupervisorSpec,
+        spawner: Arc<dyn Spawner>,
+        recorded: Vec<PreviousChild>,
+        dead_makers: BTreeSet<NodeId>,
+        writers: &BTreeMap<ActorId, Epoch>,
+    ) -> Result<Tree, SuperviseError> {
         let trees = &self.placer.trees;
         let mut inherited = trees.inherit(&self.name, dead_makers, &recorded);
-        let orphans = trees.find_orphans(&self.id()).await;
+        let found = trees.find_orphans(&self.id()).await;
+        let (outdated, orphans): (Vec<_>, Vec<_>) =
+            found.iter().cloned().partition(|(_, it)| writers.get(&it.actor) > Some(&it.epoch));
         let running = previous_children(&orphans);
-        inherited.extend(trees.inherit_orphans(&self.name, &orphans, &running).await);
+        inherited.extend(trees.inherit_orphans(&self.name, &found, &running).await);
         let tree = resume(&trees.peers.system, spawner, spec, merge(recorded, running)).await;
         trees.routing.children.drop_inherited(inherited);
         let tree = tree?;
         trees.end_others(orphans);
+        outdated.iter().for_each(|(host, orphan)| trees.end_orphan(*host, orphan));
         trees.started.add(tree.clone(), &trees.peers.engine);
         Ok(tree)
     }

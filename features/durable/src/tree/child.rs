@@ -21,7 +21,7 @@ impl Watch for CheckpointWriter {
             return self.supervisor.notice(notice);
         };
         let (tree, path, copy) = (self.state.clone(), self.path.clone(), state.to_vec());
-        let stored = Box::new(move || tree.store_checkpoint(&path, copy, stored));
+        let stored = Box::new(move || tree.store_checkpoint(&path, epoch, copy, stored));
         self.supervisor.notice(Notice::Checkpoint { actor, epoch, sequence, state, stored });
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mobula_actors::Settings;
-use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::id::{ActorId, Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
@@ -36,6 +36,9 @@ pub(super) struct ChildRecord {
     /// Where it last ran.
     pub(super) node: Option<NodeId>,
     pub(super) checkpoint: Option<ByteBuf>,
+    /// The run that has stored the checkpoint. A root of release 0.5.0 drops this.
+    #[serde(default)]
+    pub(super) writer: Option<Epoch>,
     pub(super) added: Option<Added>,
 }
 

@@ -118,6 +118,7 @@ impl Recorder {
         let made_by = self.site.root.maker(actor);
         let mut last_node = None;
         self.state.update(path, |known| {
+            let writer = known.as_ref().filter(|it| it.actor == actor).and_then(|it| it.writer);
             let (node, stored, added) = known
                 .map_or((None, None, None), |known| (known.node, known.checkpoint, known.added));
             // A checkpoint that the supervisor has goes before the stored one.
@@ -125,7 +126,7 @@ impl Recorder {
                 order.checkpoint.as_ref().map(|state| state.to_vec().into()).or(stored);
             order.checkpoint = checkpoint.as_ref().map(|state| state.to_vec().into());
             last_node = node;
-            Some(ChildRecord { actor, made_by, node, checkpoint, added })
+            Some(ChildRecord { actor, made_by, node, checkpoint, writer, added })
         });
         // The node may have restarted since, and then has another id (DT-3).
         if let Some(node) = last_node.and_then(|node| self.site.incarnation(node))

@@ -112,7 +112,10 @@ impl Root {
         let (recorder, (children, makers)) =
             (Arc::new(self.recorder.clone()), self.previous_children());
         let spec = spec.stored_in(recorder.clone());
-        let tree = self.site.root.resume(spec, recorder, children, makers).await?;
+        let writer = |child: &ChildRecord| Some((child.actor, child.writer?));
+        let writers =
+            recorder.state.read(|tree| tree.children.values().filter_map(writer).collect());
+        let tree = self.site.root.resume_after(spec, recorder, children, makers, &writers).await?;
         tree.replicate_with(self.recorder.clone());
         // This is the only place that sets it.
         let _ = self.tree.set(tree.clone());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mobula_actors::id::Epoch;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -62,7 +63,13 @@ impl TreeState {
     }
 
     /// Calls `confirm` once the checkpoint is on disk, or drops it if there is no room.
-    pub(super) fn store_checkpoint(&self, path: &str, state: Vec<u8>, confirm: Confirm) {
+    pub(super) fn store_checkpoint(
+        &self,
+        path: &str,
+        epoch: Epoch,
+        state: Vec<u8>,
+        confirm: Confirm,
+    ) {
         self.change(|inner| {
             let Some(child) = inner.tree.children.get(path) else { return };
             if inner.bytes - child.bytes() + state.len() > TREE_BYTES_MAX {
@@ -71,8 +78,8 @@ impl TreeState {
                     "a checkpoint is not stored: a tree may have {TREE_BYTES_MAX} bytes"
                 );
             }
-            let checkpoint = Some(state.into());
-            inner.update(path, |child| Some(ChildRecord { checkpoint, ..child? }));
+            let (checkpoint, writer) = (Some(state.into()), Some(epoch));
+            inner.update(path, |child| Some(ChildRecord { checkpoint, writer, ..child? }));
             inner.unsaved.insert(path.to_owned(), Some(confirm));
         });
     }

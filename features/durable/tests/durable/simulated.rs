@@ -1,17 +1,22 @@
-//! Entities and workflows take effect once on a simulated cluster, whose faults overlap.
+//! Entities and workflows take effect once on a simulated cluster, whose faults overlap, and a tree keeps its state.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use mobula_actors::{Fault, Reply, protocol};
+use futures::future::join_all;
+use mobula_actors::{Actor, Fault, Reply, protocol};
 use mobula_durable::{
-    Durable, DurableBuilder, DurableNode, Entity, EntityRef, Flow, Tx, UnreliableJournal, Workflow,
+    Durable, DurableBuilder, DurableNode, DurableTrees, Entity, EntityRef, Flow, Tx,
+    UnreliableJournal, Workflow,
 };
 use mobula_node::testing::{Disturbance, Program, SimulatedCluster, Simulation, eventually};
 use mobula_node::{Node, Standing};
+use mobula_supervision::{Strategy, Supervisor};
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+
+use crate::till::{self, Till, TillMsg};
 
 /// How often the step of a payout has run. Each run of a simulation has a process of its own.
 static PAID: AtomicU64 = AtomicU64::new(0);
@@ -66,6 +71,43 @@ impl Workflow for Payout {
         };
         Ok(flow.step("pay", pay).await?)
     }
+}
+
+/// A root that is cut off still reaches the journal, and starts the children of a healthy host anew.
+#[test]
+fn the_next_root_of_a_tree_adopts_no_run_that_has_been_replaced() {
+    const TILLS: [&str; 3] = ["a", "b", "c"];
+    Simulation::new().seeds(0..6).repeat_first(0).run(async |cluster| {
+        let database = UnreliableJournal::new().await.unwrap();
+        let journal = database.journal();
+        let program = Program::new(move |node| till::host(node, journal.clone()));
+        for _ in 0..3 {
+            cluster.add(&program).await;
+        }
+        let spec = Supervisor::spec(Strategy::OneForOne).named("store");
+        let spec = TILLS.iter().fold(spec, |spec, id| spec.child(*id, Till::spec(0).anywhere()));
+        let nodes = cluster.nodes();
+        for node in &nodes {
+            node.supervise_durable(spec.clone()).await.unwrap();
+        }
+        let add = async |node: &Node, id: &str| {
+            let till = node.durable_child("store", id).await.ok()??;
+            till.call(|reply| TillMsg::Add(1, reply)).await.ok()
+        };
+        for id in TILLS {
+            assert_eq!(eventually(async || add(&nodes[0], id).await).await, 1);
+        }
+
+        let _outage = cluster.silence(&nodes[..1]);
+        eventually(async || !nodes[0].majority().dead.is_empty()).await;
+        let add_soon = async |id| timeout(Duration::from_millis(200), add(&nodes[0], id)).await;
+        let answers = join_all(TILLS.map(&add_soon)).await;
+        cluster.kill(&nodes[0]);
+        for (id, answer) in TILLS.into_iter().zip(answers) {
+            let total = eventually(async || add(&nodes[1], id).await).await;
+            assert!(total > answer.ok().flatten().unwrap_or(1), "{id} has gone back to {total}");
+        }
+    });
 }
 
 #[test]
