@@ -192,6 +192,8 @@ fn hosts_that_restart_together_report_the_keys_that_they_have_lost() {
 fn a_host_that_has_begun_alone_is_reported_if_it_has_served_keys() {
     simulate(2, async |cluster| {
         let ledger = open(cluster, 3, Books::Keys(Restart)).await;
+        // The new hosts have stored no checkpoint themselves.
+        deploy(cluster, Books::Keys(Restart)).await;
         let (lone, has_served) = (begin_alone(cluster).await, cluster.seed() % 2 == 0);
         if has_served {
             ledger.book_all(&lone).await;

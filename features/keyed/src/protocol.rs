@@ -83,7 +83,7 @@ impl Trace {
 pub(crate) struct Traces {
     /// One trace for each shard.
     pub(crate) traces: Vec<Trace>,
-    /// Whether the host has stored a checkpoint before it met the one that asks.
+    /// Whether the host has served a key with state before it met the one that asks.
     pub(crate) has_served_before: bool,
 }
 

@@ -37,7 +37,7 @@ pub(crate) struct Replicas {
     /// When the first item of any agenda is due.
     pub(crate) alarm: watch::Sender<Millis>,
     pub(crate) subscribers: OnceLock<Weak<dyn Subscribers>>,
-    /// The hosts that this node had consulted when it stored its first checkpoint in memory.
+    /// The hosts that this node had consulted when it first stored a checkpoint in memory, or took one over.
     pub(crate) first_hosts: OnceLock<Vec<NodeId>>,
 }
 

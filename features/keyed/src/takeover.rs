@@ -3,7 +3,7 @@
 //! - **KO-1** A node claims a shard only if no other claim has reached it since it asked for the handover. The hosts
 //!   have agreed to end the ownership that they had then, and a later owner would lose its running actors.
 //! - **KO-2** A node that finds no copy of a shard logs an error if it, or another host, knows that there was one.
-//! - **KO-3** Two hosts log an error if each has stored a checkpoint before it met the other. In one cluster, the later
+//! - **KO-3** Two hosts log an error if each has served a key with state before it met the other. In one cluster, the later
 //!   host consults the earlier one first.
 
 use std::collections::BTreeSet;
@@ -75,9 +75,10 @@ impl<A: Kind> Shards<A> {
         Traces { traces, has_served_before: self.has_served_before(host) }
     }
 
-    /// Whether this node has stored a checkpoint before it met `host`.
+    /// Whether this node has served a key with state before it met `host`. Keys in a journal do not count.
     fn has_served_before(&self, host: NodeId) -> bool {
-        self.replicas.first_hosts.get().is_some_and(|hosts| !hosts.contains(&host))
+        let hosts = self.replicas.first_hosts.get();
+        hosts.is_some_and(|hosts| !hosts.contains(&host)) && !self.switch.has_switched()
     }
 
     /// Returns how many of the shards are lost (KO-2), or `None` if it has to be tried again. `reported` has the hosts
@@ -197,6 +198,9 @@ impl<A: Kind> Shards<A> {
         // This node may have let the shard go meanwhile, and its next owner does not ask again.
         if replica.promised != Some((term, self.me)) || !self.directory.owns(shard) {
             return;
+        }
+        if !replica.entries.is_empty() {
+            self.replicas.first_hosts.get_or_init(|| view.hosts.clone());
         }
         let is_alone = replica.trace <= Trace::Alone && view.hosts == [self.me];
         replica.trace = if is_alone { Trace::Alone } else { Trace::Copy };

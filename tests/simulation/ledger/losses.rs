@@ -38,12 +38,15 @@ impl History<'_> {
                 return true;
             }
         }
+        // A side that steps down loses the last entries that it has booked, and no others.
+        let is_later_here = |it: &Entry| *it > lost && self.bookings[it].machine == booking.machine;
+        let is_among_last = !kept.iter().any(is_later_here);
         match self.call(lost).place {
-            Place::Key(_) => !self.keys_wait && self.was_on_losing_side(lost),
+            Place::Key(_) => !self.keys_wait && self.was_on_losing_side(lost, is_among_last),
             Place::Child(_) => {
                 // A root that is cut off can go on after the other side has replaced it and reported that.
-                let since = self.last_time_in_one_piece(booking.time).unwrap_or(booking.time);
-                self.tree_reports(TREE_IS_LOST).any(|it| it.time >= since)
+                let split = self.last_time_in_one_piece(booking.time).filter(|_| is_among_last);
+                self.tree_reports(TREE_IS_LOST).any(|it| it.time >= split.unwrap_or(booking.time))
             }
         }
     }
@@ -60,8 +63,8 @@ impl History<'_> {
                 // Without `Wait`, a host that has begun alone finds out when it meets the others.
                 let names_key = |line: &Line| line.text.contains(&format!("key=\"{key}\""));
                 let mut conflicts = self.reports(KEY_IS_DUPLICATE).filter(|it| names_key(it));
-                self.key_reports().any(is_in_time)
-                    || self.reports(KEYS_WERE_APART).any(|it| it.time >= start.time)
+                self.key_reports(KEYS_START_EMPTY).any(is_in_time)
+                    || self.key_reports(KEYS_WERE_APART).any(|it| it.time >= start.time)
                     || (!self.keys_wait && conflicts.any(|it| it.time >= start.time))
             }
             Place::Child(_) => {
@@ -87,19 +90,19 @@ impl History<'_> {
 
     /// Without `Wait`, both sides of a partition serve all keys, and the side that is fenced loses its changes. One that
     /// is killed first has reported that it is cut off. A side with both copies of a key needs no verdict to go on.
-    fn was_on_losing_side(&self, lost: Entry) -> bool {
+    fn was_on_losing_side(&self, lost: Entry, is_among_last: bool) -> bool {
         let Booking { time, machine, .. } = self.bookings[&lost];
         let is_own = |line: &Line| line.machine == Some(machine);
         let fences = Vec::from_iter(self.reports(NODE_IS_FENCED).filter(|it| it.time >= time));
         if self.call(lost).was_split {
-            !fences.is_empty() || self.key_reports().any(is_own)
+            !fences.is_empty() || self.key_reports(KEYS_START_EMPTY).any(is_own)
         } else {
-            fences.len() >= 2 && fences.into_iter().any(is_own)
+            is_among_last && fences.len() >= 2 && fences.into_iter().any(is_own)
         }
     }
 
-    fn key_reports(&self) -> impl Iterator<Item = &Line> {
-        self.reports(KEYS_START_EMPTY).filter(|it| it.text.contains("kind=\"test.account\""))
+    fn key_reports(&self, words: &'static str) -> impl Iterator<Item = &Line> {
+        self.reports(words).filter(|it| it.text.contains("kind=\"test.account\""))
     }
 
     fn tree_reports(&self, words: &'static str) -> impl Iterator<Item = &Line> {
