@@ -62,10 +62,4 @@ MUTANTS: list[tuple[str, str, str, str]] = [
         "if replica.promised != Some((term, self.me)) {",
         "if replica.promised != Some((term, self.me)) && false {",
     ),
-    (
-        "receiver_of_topics_counts_as_ended",
-        NODE + "routing/routes.rs",
-        "control.id() != actor",
-        "(control.id() != actor && false)",
-    ),
 ]

@@ -152,6 +152,19 @@ mod tests {
     use mobula_actors::id::PeerKey;
 
     use super::*;
+    use crate::hostile::Scene;
+    use crate::routing::children::Located;
+    use crate::routing::protocol::RoutingMsg;
+
+    /// A node asks for this if it has published before it knew the other node.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_receiver_of_topics_is_found_under_its_well_known_id() {
+        let scene = Scene::new().await;
+        let (peers, me) = (&scene.cluster.peers, scene.cluster.peers.id);
+        let locate = |reply| RoutingMsg::Locate { actor: receiver_id(me), next: false, reply };
+        let answer = peers.module(me).unwrap().call(locate).await;
+        assert!(matches!(answer, Ok(Located::At(node, _)) if node == me), "{answer:?}");
+    }
 
     #[test]
     fn a_batch_whose_lengths_exceed_its_bytes_is_refused() {
