@@ -97,8 +97,6 @@ class Description:
     #: That of the cluster, to which code is sent. Without one, code is written to files.
     setup: Setup | None
     parcels: list[bytes] = field(default_factory=list)
-    #: What an earlier run of the job has stored about itself.
-    plan: str = ""
 
     def of(self, source: dict[str, Any], steps: Sequence[Step]) -> dict[str, Any]:
         return {"source": self._resolved(source), "stages": self._resolved(steps)}
@@ -126,7 +124,7 @@ class Description:
             "retries": stage.retries,
             "row_count": "Same" if stage.keeps_rows else "Other" if stage.is_row_wise else "Unknown",
         }
-        identity = {"name": stage.name, "version": version_of_stage(stage.versions, self.plan)}
+        identity = {"name": stage.name, "version": version_of_stage(stage.versions, with_former=True)}
         return {"Python": {"interpreter": sys.executable, **identity, **self._code(stage), **limits}}
 
     def _code(self, stage: Stage) -> dict[str, Any]:

@@ -115,8 +115,6 @@ class Run:
         limits = {"memory": memory, "bad_rows_max": options.bad_rows_max, "piece_rows": options.piece_rows}
         with temporary_folder("mobula-stages-") as folder:
             description = Description(folder, memory, session.setup if session else None)
-            with suppress(KeyError, OSError), open(f"{self.request['folder']}/_plan.json", "rb") as plan:
-                description.plan = plan.read().decode(errors="replace")
             request = {
                 **self.request,
                 **limits,

@@ -24,6 +24,7 @@ from .reach import read_globals
 PLAIN = frozenset({type(None), bool, int, float, complex, str})
 # `features/data/src/output/plan.rs` knows these words.
 WITH_IMPORTS = " with the imports "
+FORMERLY = ", in release 0.5.0 "
 # All threads share the limit, so a second thread would raise it further, and restore the raised one.
 _recursion_limit = threading.RLock()
 
@@ -36,26 +37,25 @@ def version_of(code: Any) -> str:
     return Digests().of_deep(code).hex()[:12]
 
 
-def version_of_stage(code: Any, plan: str = "") -> str:
+def version_of_stage(code: Any, *, with_former: bool = False) -> str:
     """Returns the fingerprint by which pipelines and sweeps compare their code with that of stored results.
 
     It is like `version_of`, followed by a digest of the modules that the code imports only when it runs.
-    Since Python 3.14, `version_of` also covers the line of a class that has annotations. Only a job whose
-    stored `plan` has such a version from release 0.5.0 or earlier keeps it.
+    Release 0.5.0 stored `version_of`, which since Python 3.14 covers the line of a class that has annotations.
+    `with_former` adds that version if it differs.
     """
     from .late_imports import with_imports
 
-    if plan and sys.version_info >= (3, 14):
-        earlier = version_of(code)
-        # Without annotations in the code, a version with imports begins with the earlier one.
-        if earlier in plan.replace(f"{earlier}{WITH_IMPORTS}", ""):
-            return earlier
     digests = WithoutAnnotations()
     version = digests.of_deep(code).hex()[:12]
     covered = {name: digests.modules[name] for name in sorted(digests.covered)}
     codes = [value for value, _ in digests.known.values() if isinstance(value, CodeType)]
     late = [it.text for name, it in sorted(with_imports(covered, codes).items()) if name not in covered]
-    return f"{version}{WITH_IMPORTS}{digest(late).hex()[:12]}" if late else version
+    if late:
+        version += WITH_IMPORTS + digest(late).hex()[:12]
+    if with_former and any(_is_annotate(value) for value, _ in digests.known.values()):
+        version += FORMERLY + version_of(code)
+    return version
 
 
 def texts_in(code: Any) -> set[str]:
@@ -125,8 +125,7 @@ class Digests:
 
 class WithoutAnnotations(Digests):
     def parts(self, value: Any) -> list[bytes]:
-        is_annotate = type(value) is FunctionType and value.__name__ == "__annotate__"
-        return [] if is_annotate else super().parts(value)
+        return [] if _is_annotate(value) else super().parts(value)
 
 
 class Texts(Digests):
@@ -227,3 +226,7 @@ def reduced(value: Any) -> Iterable[Any]:
     if isinstance(parts, str):
         return [parts, getattr(value, "__wrapped__", None)]
     return [list(part) if isinstance(part, Iterator) else part for part in parts]
+
+
+def _is_annotate(value: Any) -> bool:
+    return type(value) is FunctionType and value.__name__ == "__annotate__"

@@ -278,7 +278,7 @@ class Programs(TestCase):
 
             mobula.from_items([{"n": 1}]).write_parquet("in")
             job = mobula.read_parquet("in").ask(Tax)
-            with mock.patch("mobula._data.described.version_of_stage", lambda code, _: version_of(code)):
+            with mock.patch("mobula._data.described.version_of_stage", lambda code, **_: version_of(code)):
                 print(job.write_parquet("out").pieces_written)
             print(job.write_parquet("out").pieces_written)
         """

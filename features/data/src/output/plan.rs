@@ -265,9 +265,14 @@ impl Identity {
 }
 
 /// The version of a Python stage ends with a digest of the modules that it imports late, if there are any.
-/// Plans up to release 0.5.0 lack that part, so it is not compared with them.
+/// Plans up to release 0.5.0 lack that part, so it is not compared with them. If they have another digest
+/// for the same code, that digest follows, and counts only for them.
 fn continues(before: &str, now: &str) -> bool {
+    const FORMERLY: &str = ", in release 0.5.0 ";
+    let before = before.split_once(FORMERLY).map_or(before, |(version, _)| version);
+    let (now, former) = now.split_once(FORMERLY).map_or((now, None), |(now, it)| (now, Some(it)));
     before == now
+        || former.is_some_and(|digest| before.ends_with(digest))
         || now.rsplit_once(" with the imports ").is_some_and(|(earlier, _)| earlier == before)
 }
 
@@ -286,4 +291,20 @@ fn compare(what: &str, before: &[String], now: &[String]) -> Result<(), Differen
         return Ok(());
     }
     Err(Difference(format!("its {what} were [{}], not [{}]", before.join(", "), now.join(", "))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::continues;
+
+    #[test]
+    fn the_former_version_of_a_stage_counts_only_for_the_plans_of_that_release() {
+        let now = "code a1 with the imports b2, in release 0.5.0 c3";
+        for before in ["code c3", "code a1", "code a1 with the imports b2, in release 0.5.0 d4"] {
+            assert!(continues(before, now), "{before}");
+        }
+        for before in ["code d4", "code a1 with the imports e5, in release 0.5.0 c3"] {
+            assert!(!continues(before, now), "{before}");
+        }
+    }
 }
