@@ -73,6 +73,7 @@ impl<P: Peer> Swim<P> {
         let is_hearsay = self.is_newcomer(now) && self.considers_dead(peer);
         let at_verdict = self.side.verdicts.get(&peer).copied().or_else(|| is_hearsay.then_some(1));
         // A node that was alone at its verdict ties with a lone peer, whose one report cannot end it.
+        // So a long dispute uses the present count.
         let at_verdict = at_verdict.filter(|_| !self.has_long_dispute(now, peer));
         self.count_side(now).min(at_verdict.unwrap_or(u32::MAX))
     }

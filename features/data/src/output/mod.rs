@@ -207,7 +207,8 @@ impl Output {
     }
 
     fn replacement_name(&self, job: &Identity) -> Result<String> {
-        let digest = blake3::hash(&serde_json::to_vec(job).map_err(|it| self.error(it))?);
+        let job = job.without_former_versions();
+        let digest = blake3::hash(&serde_json::to_vec(&job).map_err(|it| self.error(it))?);
         Ok(format!("{STEPS}/replacing-{:.16}", digest.to_hex().as_str()))
     }
 

@@ -24,6 +24,10 @@ pub(crate) const MODEL_KEY: &str = "mobula.model";
 /// Part of that name if the files of the model have changed how it is applied.
 pub(crate) const CONFIGURED: &str = "as its files say";
 
+/// On Python 3.14 and later, the version of a stage may end with this and the digest that release 0.5.0 computed.
+/// That digest depends on line numbers, and is compared only with the plans of that release.
+const FORMERLY: &str = ", in release 0.5.0 ";
+
 /// How a run differs from the job that a folder belongs to, in words that are shown to the user.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -186,6 +190,15 @@ impl Identity {
         Self { stages, versions, layout: layout.clone(), ..self.clone() }
     }
 
+    /// The same job without the digests of release 0.5.0.
+    pub(super) fn without_former_versions(&self) -> Self {
+        let mut job = self.clone();
+        for version in job.versions.iter_mut().chain(job.steps.iter_mut().map(|(_, it)| it)) {
+            version.truncate(present(version).len());
+        }
+        job
+    }
+
     /// The types of its input, as far as they can be read back from their description.
     pub(crate) fn input_types(&self) -> BTreeMap<String, DataType> {
         let parse = |column: &String| {
@@ -249,6 +262,7 @@ impl Identity {
         if let Some(((name, before), (_, now))) =
             self.steps.iter().zip(&now.steps).find(|(a, b)| a.0 != b.0 || !continues(&a.1, &b.1))
         {
+            let (before, now) = (present(before), present(now));
             return Err(Difference(format!(
                 "its earlier stage {name} had {before}, and now has {now}"
             )));
@@ -257,6 +271,7 @@ impl Identity {
         let mut stages = (1..).zip(&self.stages).zip(self.versions.iter().zip(&now.versions));
         match stages.find(|(_, (before, now))| !continues(before, now)) {
             Some(((number, name), (before, now))) => {
+                let (before, now) = (present(before), present(now));
                 Err(Difference(format!("stage {number} ({name}) had {before}, and now has {now}")))
             }
             None => Ok(()),
@@ -264,16 +279,19 @@ impl Identity {
     }
 }
 
-/// The version of a Python stage ends with a digest of the modules that it imports late, if there are any.
-/// Plans up to release 0.5.0 lack that part, so it is not compared with them. If they have another digest
-/// for the same code, that digest follows, and counts only for them.
+/// The version of a Python stage has a digest of the modules that it imports late, if there are any.
+/// Plans up to release 0.5.0 lack that part, so it is not compared with them.
 fn continues(before: &str, now: &str) -> bool {
-    const FORMERLY: &str = ", in release 0.5.0 ";
-    let before = before.split_once(FORMERLY).map_or(before, |(version, _)| version);
-    let (now, former) = now.split_once(FORMERLY).map_or((now, None), |(now, it)| (now, Some(it)));
+    let former = now.split_once(FORMERLY).map(|(_, digest)| digest);
+    let (before, now) = (present(before), present(now));
     before == now
         || former.is_some_and(|digest| before.ends_with(digest))
         || now.rsplit_once(" with the imports ").is_some_and(|(earlier, _)| earlier == before)
+}
+
+/// Returns a version without the digest of release 0.5.0.
+fn present(version: &str) -> &str {
+    version.split_once(FORMERLY).map_or(version, |(present, _)| present)
 }
 
 fn models(schemas: &[SchemaRef]) -> BTreeSet<String> {
