@@ -41,7 +41,7 @@ def version_of_stage(code: Any, *, with_former: bool = False) -> str:
     """Returns the fingerprint by which pipelines and sweeps compare their code with that of stored results.
 
     It is like `version_of`, followed by a digest of the modules that the code imports only when it runs.
-    Release 0.5.0 stored `version_of`, which since Python 3.14 covers the line of a class that has annotations.
+    Release 0.5.0 stored `version_of`, which since Python 3.14 covers the line of a class with annotations.
     `with_former` adds that version if the code uses such a class.
     """
     from .late_imports import with_imports

@@ -97,7 +97,7 @@ impl StoredRoot {
         recorded: Vec<PreviousChild>,
         dead_makers: BTreeSet<NodeId>,
     ) -> Result<Tree, SuperviseError> {
-        self.resume_after(spec, spawner, recorded, dead_makers, &BTreeMap::new()).await
+        Box::pin(self.resume_after(spec, spawner, recorded, dead_makers, &BTreeMap::new())).await
     }
 
     /// Like [`resume`](Self::resume), for a store that knows which run of each actor has written its checkpoint.

@@ -280,7 +280,8 @@ impl Identity {
 }
 
 /// The version of a Python stage has a digest of the modules that it imports late, if there are any.
-/// Plans up to release 0.5.0 lack that part, so it is not compared with them.
+/// Plans up to release 0.5.0 lack that part, so it is not compared with them. Such a plan may
+/// instead have the digest that follows [`FORMERLY`].
 fn continues(before: &str, now: &str) -> bool {
     let former = now.split_once(FORMERLY).map(|(_, digest)| digest);
     let (before, now) = (present(before), present(now));
