@@ -17,6 +17,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 use self::old::{Account, Entry, LedgerMsg};
 
+const FAILURES_SHOWN: u32 = 30;
 const PATIENCE: Duration = Duration::from_secs(60);
 const CHILDREN: [&str; 3] = ["cash", "loans", "fees"];
 const KEYS: usize = 12;
@@ -57,7 +58,9 @@ macro_rules! version {
                 }
 
                 fn checkpoint(&self) -> Option<Result<bytes::Bytes, Fault>> {
-                    let encoded = postcard::to_slice(&self.0, &mut [0; 64]).map(|it| it.to_vec().into());
+                    // The length and each entry take at most ten bytes.
+                    let mut buffer = vec![0; 10 * (1 + self.0.len())];
+                    let encoded = postcard::to_slice(&self.0, &mut buffer).map(|it| it.to_vec().into());
                     Some(encoded.map_err(Fault::from))
                 }
             }
@@ -160,7 +163,11 @@ async fn write(account: ActorRef<LedgerMsg>, load: Arc<Load>) -> Result<(), Stri
         match account.call(|reply| LedgerMsg::Store(Entry { number }, reply)).within(PATIENCE).await
         {
             Ok(()) => answered.push(u64::from(number)),
-            Err(_) => drop(load.failures.fetch_add(1, Ordering::SeqCst)),
+            Err(error) => {
+                if load.failures.fetch_add(1, Ordering::SeqCst) < FAILURES_SHOWN {
+                    eprintln!("a call to {account:?} has failed: {error}");
+                }
+            }
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
