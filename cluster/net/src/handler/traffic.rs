@@ -156,11 +156,10 @@ impl LaneHandler {
         let (mut all_written, mut has_announced) = (!has_lent_calls, false);
         for lane in Lane::ALL {
             let Some(io) = self.lanes.slot(lane) else { continue };
-            let queue = source
-                .filter(|_| lane != Lane::Call || !has_lent_calls)
-                .map(|link| link.queue(lane));
+            let queue = source.map(|link| link.queue(lane));
+            let may_take = lane != Lane::Call || !has_lent_calls;
             let before = budget;
-            match io.writer.poll(&mut io.stream, queue, &mut budget, cx) {
+            match io.writer.poll(&mut io.stream, queue, may_take, &mut budget, cx) {
                 Poll::Pending => all_written = false,
                 Poll::Ready(Ok(())) => has_announced |= self.announce_switch(lane),
                 Poll::Ready(Err(_)) => return Err(CloseReason::Lost),

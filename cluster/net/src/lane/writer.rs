@@ -74,17 +74,19 @@ impl Writer {
     }
 
     /// Writes until nothing waits (`Ready`), the socket is full, or `budget` is spent (both
-    /// `Pending`, with a wake to come).
+    /// `Pending`, with a wake to come). Without `may_take`, it only finishes the messages that it has
+    /// already taken from `queue`, and gives their room back.
     pub(crate) fn poll<S: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
         queue: Option<&Queue>,
+        may_take: bool,
         budget: &mut usize,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         loop {
             if self.at == self.out.len() && self.tail.is_empty() {
-                self.fill(queue, cx.waker());
+                self.fill(queue.filter(|_| may_take), cx.waker());
                 if self.out.is_empty() {
                     return Poll::Ready(Ok(()));
                 }

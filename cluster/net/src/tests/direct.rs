@@ -7,6 +7,7 @@ use mobula_actors::id::ActorId;
 use test_support::spin_until;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Handle};
+use tokio::sync::RwLock;
 
 use super::*;
 use crate::direct::connect::{Greeting, PROTOCOL};
@@ -208,11 +209,14 @@ async fn a_node_of_an_earlier_release_keeps_the_lanes_of_the_muxer() {
     assert_eq!((a.down().await, b.down().await), ((true, Vec::new()), (true, Vec::new())));
 }
 
-/// Forwards connections to a node. It can disturb all but the first.
+/// Forwards connections to a node.
 #[derive(Default)]
 struct Middlebox {
+    /// Whether it refuses all connections but the first.
     refuses: AtomicBool,
-    swallows: AtomicBool,
+    /// The first connection, or all others, stand still while a test has locked these for writing.
+    first: RwLock<()>,
+    others: RwLock<()>,
     connections: AtomicUsize,
 }
 
@@ -243,9 +247,8 @@ impl Middlebox {
                     use tokio::io::{AsyncReadExt, AsyncWriteExt};
                     let mut buffer = vec![0; 1 << 16];
                     while let bytes @ 1.. = from.read(&mut buffer).await? {
-                        if !is_first && middlebox.swallows.load(Ordering::Relaxed) {
-                            std::future::pending::<()>().await;
-                        }
+                        let gate = if is_first { &middlebox.first } else { &middlebox.others };
+                        drop(gate.read().await);
                         to.write_all(&buffer[..bytes]).await?;
                     }
                     std::io::Result::Ok(())
@@ -273,6 +276,34 @@ async fn a_direct_connection_that_cannot_be_opened_is_tried_again_and_does_no_ha
     make_direct(&mut a, &to_b, &mut b, &to_a).await;
 }
 
+// DC-2
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lane_that_switches_while_its_writer_is_blocked_gets_all_of_its_room_back() {
+    const COUNT: u64 = 2_000;
+    let (a, b) = pair_with(|config| config.limits.heartbeat_timeout = PATIENCE).await;
+    let (middlebox, mut a, to_b, mut b, to_a) = Middlebox::between(a, b).await;
+    let held_dial = middlebox.others.write().await;
+    while middlebox.connections.load(Ordering::Relaxed) < 2 {
+        exchange(&mut a, &to_b, &mut b, &to_a).await;
+    }
+
+    // The writer of the control connection takes more than the window of the muxer lets it write.
+    let held_control = middlebox.first.write().await;
+    for number in 0..COUNT {
+        to_b.push(Lane::Call, message(number, 1_000)).unwrap();
+    }
+    let unwritten = || to_b.queue(Lane::Call).messages() as u64;
+    spin_until(async || unwritten() < COUNT).await;
+    drop(held_dial);
+    spin_until(async || to_b.is_direct()).await;
+    drop(held_control);
+
+    for number in 0..COUNT {
+        assert_eq!(b.got().await, message(number, 1_000));
+    }
+    assert_eq!(unwritten(), 0);
+}
+
 // DC-4, N-5
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_direct_connection_ends_its_link_and_returns_what_was_not_written() {
@@ -283,7 +314,7 @@ async fn a_silent_direct_connection_ends_its_link_and_returns_what_was_not_writt
     .await;
     let (middlebox, mut a, to_b, mut b, to_a) = Middlebox::between(a, b).await;
     make_direct(&mut a, &to_b, &mut b, &to_a).await;
-    middlebox.swallows.store(true, Ordering::Relaxed);
+    let _silence = middlebox.others.write().await;
     let pushed = flood(to_b, |_| false).await;
     let (bye, unwritten) = a.down().await;
     assert!(!bye && !unwritten.is_empty() && (unwritten.len() as u64) < pushed);

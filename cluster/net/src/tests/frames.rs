@@ -96,7 +96,7 @@ fn encode(messages: &[Message], step: usize) -> Vec<u8> {
     let mut context = Context::from_waker(Waker::noop());
     loop {
         let mut budget = POLL_BYTES_MAX;
-        match writer.poll(&mut pipe, Some(&queue), &mut budget, &mut context) {
+        match writer.poll(&mut pipe, Some(&queue), true, &mut budget, &mut context) {
             Poll::Ready(done) => return done.map(|()| pipe.bytes).unwrap(),
             Poll::Pending => assert!(budget == 0),
         }
@@ -262,7 +262,7 @@ fn only_messages_of_which_no_byte_was_written_come_back() {
         let mut pipe = Pipe { bytes: Vec::new(), step: 1 };
         let mut context = Context::from_waker(Waker::noop());
         let mut budget = written;
-        let polled = writer.poll(&mut pipe, Some(&queue), &mut budget, &mut context);
+        let polled = writer.poll(&mut pipe, Some(&queue), true, &mut budget, &mut context);
         assert!(polled.is_pending() && pipe.bytes.len() == written);
         queue.push(crate::Order::Strict, sent[4].clone()).unwrap();
         let unwritten: Vec<Message> =
