@@ -59,7 +59,9 @@ pub(crate) struct Orphan {
 }
 
 /// Returns the newest active run of each child.
-pub(crate) fn previous_children(orphans: &[(NodeId, Orphan)]) -> Vec<PreviousChild> {
+pub(crate) fn previous_children<'a>(
+    orphans: impl IntoIterator<Item = &'a (NodeId, Orphan)>,
+) -> Vec<PreviousChild> {
     let mut newest: BTreeMap<&str, &(NodeId, Orphan)> = BTreeMap::new();
     for found in orphans {
         let entry = newest.entry(&found.1.child).or_insert(found);
@@ -237,24 +239,21 @@ impl Trees {
         self.hosting.is_orphan(actor) && is_permitted && self.hosting.adopt(successor, actor, epoch)
     }
 
-    /// Ends the orphans that a tree has not adopted by the time it has started (OP-1).
-    pub(crate) fn end_others(&self, found: Vec<(NodeId, Orphan)>) {
-        let newest =
-            BTreeSet::from_iter(previous_children(&found).into_iter().map(|it| (it.actor, it.run)));
-        for (node, orphan @ Orphan { actor, epoch, .. }) in found {
+    /// Ends the orphans that a tree has not adopted by the time it has started (OP-1). It could only adopt
+    /// those that it was `offered`.
+    pub(crate) fn end_others(&self, found: Vec<(NodeId, Orphan)>, offered: &[PreviousChild]) {
+        let offered = BTreeSet::from_iter(offered.iter().map(|it| (it.actor, it.run)));
+        for (node, Orphan { actor, epoch, .. }) in found {
             // An adopted run may have ended since, and its messages then wait for the next one.
-            let is_adopted = newest.contains(&(actor, Some((epoch, node))))
+            let is_adopted = offered.contains(&(actor, Some((epoch, node))))
                 && self.routing.children.epoch(actor) >= Some(epoch);
             if !is_adopted {
-                self.end_orphan(node, &orphan);
+                let exit = Exit::Shutdown;
+                self.peers
+                    .tell(node, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: false });
+                self.peers.tell(node, HostingMsg::Retire { actor, epoch });
             }
         }
-    }
-
-    pub(super) fn end_orphan(&self, host: NodeId, orphan: &Orphan) {
-        let (actor, epoch, exit) = (orphan.actor, orphan.epoch, Exit::Shutdown);
-        self.peers.tell(host, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: false });
-        self.peers.tell(host, HostingMsg::Retire { actor, epoch });
     }
 
     /// Lets actors whose home is dead continue for a while, and then ends them (OP-1).

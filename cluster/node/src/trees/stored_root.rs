@@ -11,7 +11,7 @@ use mobula_supervision::{ChildParts, PreviousChild, SuperviseError, SupervisorSp
 use crate::Node;
 use crate::hosting::position::TreeId;
 use crate::placing::{NodeSpawner, Placer};
-use crate::trees::orphans::previous_children;
+use crate::trees::orphans::{Orphan, previous_children};
 use crate::trees::stored_spec::{StoredChild, seed};
 
 /// Starts the root of one tree on this node. The store decides which node may do so.
@@ -115,16 +115,15 @@ impl StoredRoot {
     ) -> Result<Tree, SuperviseError> {
         let trees = &self.placer.trees;
         let mut inherited = trees.inherit(&self.name, dead_makers, &recorded);
-        let found = trees.find_orphans(&self.id()).await;
-        let (outdated, orphans): (Vec<_>, Vec<_>) =
-            found.iter().cloned().partition(|(_, it)| writers.get(&it.actor) > Some(&it.epoch));
-        let running = previous_children(&orphans);
-        inherited.extend(trees.inherit_orphans(&self.name, &found, &running).await);
-        let tree = resume(&trees.peers.system, spawner, spec, merge(recorded, running)).await;
+        let orphans = trees.find_orphans(&self.id()).await;
+        let is_outdated = |orphan: &Orphan| writers.get(&orphan.actor) > Some(&orphan.epoch);
+        let running = previous_children(orphans.iter().filter(|(_, it)| !is_outdated(it)));
+        inherited.extend(trees.inherit_orphans(&self.name, &orphans, &running).await);
+        let former = merge(recorded, running.clone());
+        let tree = resume(&trees.peers.system, spawner, spec, former).await;
         trees.routing.children.drop_inherited(inherited);
         let tree = tree?;
-        trees.end_others(orphans);
-        outdated.iter().for_each(|(host, orphan)| trees.end_orphan(*host, orphan));
+        trees.end_others(orphans, &running);
         trees.started.add(tree.clone(), &trees.peers.engine);
         Ok(tree)
     }
