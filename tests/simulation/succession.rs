@@ -316,3 +316,44 @@ fn a_root_stays_until_a_child_that_starts_slowly_has_its_forwarded_messages() {
         assert_eq!(model.work().timeout(PATIENCE).await, Ok(21));
     });
 }
+
+/// OP-3. The root takes a healthy host for dead, so the children that it deletes go on there.
+#[test]
+fn the_next_root_adopts_no_child_that_has_been_deleted_and_added_again() {
+    const IDS: [&str; 3] = ["a", "b", "c"];
+    Simulation::new().seeds(0..8).repeat_first(0).run(async |cluster| {
+        let nodes = add_nodes(cluster, 3, &Program::new(|node| node.host::<Counter>())).await;
+        let (root, others) = nodes.split_first().unwrap();
+        let tree = root.supervise(tree_of(0)).await.unwrap();
+        let add = async |id| tree.spawn(id, Counter::spec(String::new()).anywhere()).await.unwrap();
+        for id in IDS {
+            assert_eq!(add(id).await.count().await, Ok(1));
+        }
+
+        let outage = cluster.silence(&nodes[..1]);
+        eventually(async || !root.majority().dead.is_empty()).await;
+        drop(outage);
+        let replace = async |id| {
+            tree.terminate(id).await.ok()?;
+            tree.delete(id).await.ok()?;
+            let child = tree.spawn(id, Counter::spec(String::new()).anywhere()).await.ok()?;
+            child.count().await.ok()?;
+            child.count().await.ok()
+        };
+        let counts = join_all(IDS.map(&replace)).await;
+        sleep(Duration::from_secs(1)).await;
+        // A root that the others have declared dead too has changed nothing.
+        if others.iter().all(|node| node.majority().dead.is_empty()) {
+            assert_eq!(counts, [Some(2); 3]);
+            cluster.kill(root);
+            for id in IDS {
+                let count = async || {
+                    let child: ActorRef<CounterMsg> =
+                        others[0].cluster_tree("counters").child(id).await.ok()??;
+                    child.count().await.ok()
+                };
+                assert_eq!(eventually(count).await, 3, "{id}");
+            }
+        }
+    });
+}

@@ -9,7 +9,8 @@
 //!   root.
 //! - **OP-2** Only a run whose home is gone or has released its tree is adopted, and only if it is still active or
 //!   waits to move. From then on, its end and its checkpoints are reported to the new home.
-//! - **OP-3** A tree adopts no run if its council or its journal has a checkpoint of a later run of that actor.
+//! - **OP-3** A tree adopts no run if its council or its journal names another actor for that child, or has a
+//!   checkpoint of a later run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -111,12 +111,17 @@ impl Trees {
         self.step_council(id, Input::Write(writer_of(child), encoded(&(actor, epoch))));
     }
 
-    /// Whether a later run of the same actor has stored a checkpoint. A root starts one if it takes the host of the
-    /// orphan for dead, which may be an error (OP-3).
+    /// Whether the child is another actor by now, or a later run of the same actor has stored a checkpoint. A root
+    /// replaces a run without ending it if it takes its host for dead, which may be an error (OP-3).
     pub(super) fn is_outdated(&self, id: &CouncilId, orphan: &Orphan) -> bool {
         let writer = self.councils.fact(id, &writer_of(&orphan.child));
         let writer = writer.and_then(|bytes| postcard::from_bytes::<(ActorId, Epoch)>(&bytes).ok());
-        writer.is_some_and(|(actor, epoch)| actor == orphan.actor && epoch > orphan.epoch)
+        self.identity(id, &orphan.child).is_some_and(|identity| identity.actor != orphan.actor)
+            || writer.is_some_and(|(actor, epoch)| actor == orphan.actor && epoch > orphan.epoch)
+    }
+
+    fn identity(&self, id: &CouncilId, child: &str) -> Option<Identity> {
+        postcard::from_bytes(&self.councils.fact(id, &identity_of(child))?).ok()
     }
 
     /// Records that a tree is founded now.
@@ -197,9 +202,7 @@ impl Trees {
         let last = Epoch::before_term(term);
         let (mut makers, mut children) = (BTreeSet::new(), Vec::new());
         for child in &stored.parts.children {
-            let identity = self.councils.fact(id, &identity_of(&child.id));
-            let identity = identity.and_then(|bytes| postcard::from_bytes(&bytes).ok());
-            let Some(Identity { actor, made_by }) = identity else { continue };
+            let Some(Identity { actor, made_by }) = self.identity(id, &child.id) else { continue };
             makers.insert(made_by);
             let id = child.id.clone();
             children.push(PreviousChild { id, actor, last, run: None, state: None });

@@ -11,7 +11,7 @@ use mobula_supervision::{ChildParts, PreviousChild, SuperviseError, SupervisorSp
 use crate::Node;
 use crate::hosting::position::TreeId;
 use crate::placing::{NodeSpawner, Placer};
-use crate::trees::orphans::{Orphan, previous_children};
+use crate::trees::orphans::previous_children;
 use crate::trees::stored_spec::{StoredChild, seed};
 
 /// Starts the root of one tree on this node. The store decides which node may do so.
@@ -97,11 +97,11 @@ impl StoredRoot {
         recorded: Vec<PreviousChild>,
         dead_makers: BTreeSet<NodeId>,
     ) -> Result<Tree, SuperviseError> {
-        Box::pin(self.resume_after(spec, spawner, recorded, dead_makers, &BTreeMap::new())).await
+        Box::pin(self.resume_after(spec, spawner, recorded, dead_makers, |_, _, _| false)).await
     }
 
-    /// Like [`resume`](Self::resume), for a store that knows which run of each actor has written its checkpoint.
-    /// Runs before these `writers` are ended instead of adopted.
+    /// Like [`resume`](Self::resume), for a store that knows which runs have been replaced. `is_outdated` gets the
+    /// path, the actor and the epoch of each run that is found. Those that it selects are ended instead of adopted.
     ///
     /// # Errors
     /// As for [`Node::supervise`].
@@ -111,13 +111,13 @@ impl StoredRoot {
         spawner: Arc<dyn Spawner>,
         recorded: Vec<PreviousChild>,
         dead_makers: BTreeSet<NodeId>,
-        writers: &BTreeMap<ActorId, Epoch>,
+        is_outdated: impl Fn(&str, ActorId, Epoch) -> bool,
     ) -> Result<Tree, SuperviseError> {
         let trees = &self.placer.trees;
         let mut inherited = trees.inherit(&self.name, dead_makers, &recorded);
         let orphans = trees.find_orphans(&self.id()).await;
-        let is_outdated = |orphan: &Orphan| writers.get(&orphan.actor) > Some(&orphan.epoch);
-        let running = previous_children(orphans.iter().filter(|(_, it)| !is_outdated(it)));
+        let current = orphans.iter().filter(|(_, it)| !is_outdated(&it.child, it.actor, it.epoch));
+        let running = previous_children(current);
         inherited.extend(trees.inherit_orphans(&self.name, &orphans, &running).await);
         let former = merge(recorded, running.clone());
         let tree = resume(&trees.peers.system, spawner, spec, former).await;

@@ -112,10 +112,12 @@ impl Root {
         let (recorder, (children, makers)) =
             (Arc::new(self.recorder.clone()), self.previous_children());
         let spec = spec.stored_in(recorder.clone());
-        let writer = |child: &ChildRecord| Some((child.actor, child.writer?));
-        let writers =
-            recorder.state.read(|tree| tree.children.values().filter_map(writer).collect());
-        let tree = self.site.root.resume_after(spec, recorder, children, makers, &writers).await?;
+        let is_outdated = |path: &str, actor, epoch| {
+            let is_later = |child: &ChildRecord| child.actor != actor || child.writer > Some(epoch);
+            self.recorder.state.read(|tree| tree.children.get(path).is_some_and(is_later))
+        };
+        let tree =
+            self.site.root.resume_after(spec, recorder, children, makers, is_outdated).await?;
         tree.replicate_with(self.recorder.clone());
         // This is the only place that sets it.
         let _ = self.tree.set(tree.clone());

@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::future::join_all;
 use mobula_actors::{Actor, Fault, Reply, protocol};
 use mobula_durable::{
     Durable, DurableBuilder, DurableNode, DurableTrees, Entity, EntityRef, Flow, Tx,
@@ -12,9 +11,9 @@ use mobula_durable::{
 };
 use mobula_node::testing::{Disturbance, Program, SimulatedCluster, Simulation, eventually};
 use mobula_node::{Node, Standing};
-use mobula_supervision::{Strategy, Supervisor};
+use mobula_supervision::{Strategy, Supervisor, SupervisorSpec};
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::till::{self, Till, TillMsg};
 
@@ -73,39 +72,56 @@ impl Workflow for Payout {
     }
 }
 
-/// A root that is cut off still reaches the journal, and starts the children of a healthy host anew.
 #[test]
 fn the_next_root_of_a_tree_adopts_no_run_that_has_been_replaced() {
-    const TILLS: [&str; 3] = ["a", "b", "c"];
-    Simulation::new().seeds(0..6).repeat_first(0).run(async |cluster| {
+    lose_a_mistaken_root(["a", "b", "c"], |tills| tills);
+}
+
+/// The restart of the sibling restarts the nested supervisor, whose children are new actors then.
+#[test]
+fn the_next_root_of_a_tree_adopts_no_actor_that_has_been_replaced() {
+    lose_a_mistaken_root(["tills/a", "tills/b", "tills/c"], |tills| {
+        let spec = Supervisor::spec(Strategy::OneForAll).supervisor("tills", tills);
+        spec.child("sibling", Till::spec(0).anywhere())
+    });
+}
+
+/// A root takes paused hosts for dead, starts their children anew, and dies before the hosts go on. `tree` gets the
+/// supervisor of the tills, and returns a tree in which they have these `paths`.
+fn lose_a_mistaken_root(paths: [&'static str; 3], tree: fn(SupervisorSpec) -> SupervisorSpec) {
+    Simulation::new().seeds(0..6).repeat_first(0).run(async move |cluster| {
         let database = UnreliableJournal::new().await.unwrap();
         let journal = database.journal();
         let program = Program::new(move |node| till::host(node, journal.clone()));
         for _ in 0..3 {
             cluster.add(&program).await;
         }
-        let spec = Supervisor::spec(Strategy::OneForOne).named("store");
-        let spec = TILLS.iter().fold(spec, |spec, id| spec.child(*id, Till::spec(0).anywhere()));
+        let add_till = |spec: SupervisorSpec, id| spec.child(id, Till::spec(0).anywhere());
+        let tills =
+            ["a", "b", "c"].into_iter().fold(Supervisor::spec(Strategy::OneForOne), add_till);
+        let spec = tree(tills).named("store");
         let nodes = cluster.nodes();
         for node in &nodes {
             node.supervise_durable(spec.clone()).await.unwrap();
         }
-        let add = async |node: &Node, id: &str| {
-            let till = node.durable_child("store", id).await.ok()??;
+        let add = async |node: &Node, path: &str| {
+            let till = node.durable_child("store", path).await.ok()??;
             till.call(|reply| TillMsg::Add(1, reply)).await.ok()
         };
-        for id in TILLS {
-            assert_eq!(eventually(async || add(&nodes[0], id).await).await, 1);
+        for path in paths {
+            assert_eq!(eventually(async || add(&nodes[0], path).await).await, 1);
         }
 
-        let _outage = cluster.silence(&nodes[..1]);
-        eventually(async || !nodes[0].majority().dead.is_empty()).await;
-        let add_soon = async |id| timeout(Duration::from_millis(200), add(&nodes[0], id)).await;
-        let answers = join_all(TILLS.map(&add_soon)).await;
+        nodes[1..].iter().for_each(|node| cluster.pause(node));
+        eventually(async || nodes[0].majority().dead.len() == 2).await;
+        let mut totals = Vec::new();
+        for path in paths {
+            totals.push(eventually(async || add(&nodes[0], path).await).await);
+        }
         cluster.kill(&nodes[0]);
-        for (id, answer) in TILLS.into_iter().zip(answers) {
-            let total = eventually(async || add(&nodes[1], id).await).await;
-            assert!(total > answer.ok().flatten().unwrap_or(1), "{id} has gone back to {total}");
+        cluster.heal();
+        for (path, total) in paths.into_iter().zip(totals) {
+            assert_eq!(eventually(async || add(&nodes[1], path).await).await, total + 1, "{path}");
         }
     });
 }
