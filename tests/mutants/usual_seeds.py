@@ -22,4 +22,10 @@ MUTANTS: list[tuple[str, str, str, str]] = [
         "        if is_released {\n",
         "        if is_released && false {\n",
     ),
+    (
+        "replaced_actor_adopted",
+        "cluster/node/src/trees/records.rs",
+        "identity.actor != orphan.actor",
+        "identity.actor != orphan.actor && false",
+    ),
 ]

@@ -10,7 +10,7 @@
 //! - **OP-2** Only a run whose home is gone or has released its tree is adopted, and only if it is still active or
 //!   waits to move. From then on, its end and its checkpoints are reported to the new home.
 //! - **OP-3** A tree adopts no run if its council or its journal names another actor for that child, or has a
-//!   checkpoint of a later run.
+//!   checkpoint of a later run. It ends such a run before it starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,9 +60,7 @@ pub(crate) struct Orphan {
 }
 
 /// Returns the newest active run of each child.
-pub(crate) fn previous_children<'a>(
-    orphans: impl IntoIterator<Item = &'a (NodeId, Orphan)>,
-) -> Vec<PreviousChild> {
+pub(crate) fn previous_children(orphans: &[(NodeId, Orphan)]) -> Vec<PreviousChild> {
     let mut newest: BTreeMap<&str, &(NodeId, Orphan)> = BTreeMap::new();
     for found in orphans {
         let entry = newest.entry(&found.1.child).or_insert(found);
@@ -240,21 +238,47 @@ impl Trees {
         self.hosting.is_orphan(actor) && is_permitted && self.hosting.adopt(successor, actor, epoch)
     }
 
-    /// Ends the orphans that a tree has not adopted by the time it has started (OP-1). It could only adopt
-    /// those that it was `offered`.
-    pub(crate) fn end_others(&self, found: Vec<(NodeId, Orphan)>, offered: &[PreviousChild]) {
-        let offered = BTreeSet::from_iter(offered.iter().map(|it| (it.actor, it.run)));
-        for (node, Orphan { actor, epoch, .. }) in found {
+    /// Ends the orphans that are outdated, since their successors may need their resources, and returns the
+    /// others (OP-3).
+    pub(super) async fn end_outdated(
+        &self,
+        tree: &str,
+        found: Vec<(NodeId, Orphan)>,
+        is_outdated: impl Fn(&Orphan) -> bool,
+    ) -> Vec<(NodeId, Orphan)> {
+        let (outdated, current): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|(_, orphan)| is_outdated(orphan));
+        if !outdated.is_empty() {
+            self.inherit_orphans(tree, &outdated, &[]).await;
+        }
+        for (host, orphan) in &outdated {
+            tracing::warn!(
+                target: "mobula::node", tree, child = orphan.child, %host,
+                "a run of a child is ended instead of adopted, because the records of its tree name another run"
+            );
+            self.end_orphan(*host, orphan);
+        }
+        current
+    }
+
+    /// Ends the orphans that a tree has not adopted by the time it has started (OP-1).
+    pub(crate) fn end_others(&self, found: Vec<(NodeId, Orphan)>) {
+        let newest =
+            BTreeSet::from_iter(previous_children(&found).into_iter().map(|it| (it.actor, it.run)));
+        for (node, orphan @ Orphan { actor, epoch, .. }) in found {
             // An adopted run may have ended since, and its messages then wait for the next one.
-            let is_adopted = offered.contains(&(actor, Some((epoch, node))))
+            let is_adopted = newest.contains(&(actor, Some((epoch, node))))
                 && self.routing.children.epoch(actor) >= Some(epoch);
             if !is_adopted {
-                let exit = Exit::Shutdown;
-                self.peers
-                    .tell(node, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: false });
-                self.peers.tell(node, HostingMsg::Retire { actor, epoch });
+                self.end_orphan(node, &orphan);
             }
         }
+    }
+
+    fn end_orphan(&self, host: NodeId, orphan: &Orphan) {
+        let (actor, epoch, exit) = (orphan.actor, orphan.epoch, Exit::Shutdown);
+        self.peers.tell(host, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: false });
+        self.peers.tell(host, HostingMsg::Retire { actor, epoch });
     }
 
     /// Lets actors whose home is dead continue for a while, and then ends them (OP-1).

@@ -154,10 +154,10 @@ impl Placer {
         let orphans = trees.find_orphans(&tree).await;
         let former = previous_children(&orphans);
         let inherited = trees.inherit_orphans(name, &orphans, &former).await;
-        let tree = resume(&trees.peers.system, spawner, spec, former.clone()).await;
+        let tree = resume(&trees.peers.system, spawner, spec, former).await;
         trees.routing.children.drop_inherited(inherited);
         let tree = tree?;
-        trees.end_others(orphans, &former);
+        trees.end_others(orphans);
         Ok(tree)
     }
 }
@@ -275,11 +275,11 @@ impl Placer {
         let orphans = trees.find_orphans_of(&name, &stored).await;
         let former = previous_children(&orphans);
         let inherited = trees.inherit_orphans(&name, &orphans, &former).await;
-        let tree = self.raise(&id, &root, &stored, spec, former.clone()).await;
+        let tree = self.raise(&id, &root, &stored, spec, former).await;
         trees.routing.children.drop_inherited(inherited);
         if tree.is_ok() {
             founding.has_started = true;
-            trees.end_others(orphans, &former);
+            trees.end_others(orphans);
         }
         tree
     }

@@ -11,7 +11,7 @@ use mobula_supervision::{ChildParts, PreviousChild, SuperviseError, SupervisorSp
 use crate::Node;
 use crate::hosting::position::TreeId;
 use crate::placing::{NodeSpawner, Placer};
-use crate::trees::orphans::previous_children;
+use crate::trees::orphans::{Orphan, previous_children};
 use crate::trees::stored_spec::{StoredChild, seed};
 
 /// Starts the root of one tree on this node. The store decides which node may do so.
@@ -115,15 +115,16 @@ impl StoredRoot {
     ) -> Result<Tree, SuperviseError> {
         let trees = &self.placer.trees;
         let mut inherited = trees.inherit(&self.name, dead_makers, &recorded);
-        let orphans = trees.find_orphans(&self.id()).await;
-        let current = orphans.iter().filter(|(_, it)| !is_outdated(&it.child, it.actor, it.epoch));
-        let running = previous_children(current);
+        let found = trees.find_orphans(&self.id()).await;
+        let is_outdated =
+            move |orphan: &Orphan| is_outdated(&orphan.child, orphan.actor, orphan.epoch);
+        let orphans = trees.end_outdated(&self.name, found, is_outdated).await;
+        let running = previous_children(&orphans);
         inherited.extend(trees.inherit_orphans(&self.name, &orphans, &running).await);
-        let former = merge(recorded, running.clone());
-        let tree = resume(&trees.peers.system, spawner, spec, former).await;
+        let tree = resume(&trees.peers.system, spawner, spec, merge(recorded, running)).await;
         trees.routing.children.drop_inherited(inherited);
         let tree = tree?;
-        trees.end_others(orphans, &running);
+        trees.end_others(orphans);
         trees.started.add(tree.clone(), &trees.peers.engine);
         Ok(tree)
     }

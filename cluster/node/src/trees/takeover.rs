@@ -80,16 +80,16 @@ impl Placer {
         root.declarers.lock().extend(members.into_iter().map(|member| (member, BTreeSet::new())));
         trees.councils.set_root(id, root.clone());
         let recorded = trees.recorded_children(id, term, &stored, inherited);
-        let orphans = trees.find_orphans_of(&id.name, &stored).await;
-        let running =
-            previous_children(orphans.iter().filter(|(_, it)| !trees.is_outdated(id, it)));
+        let found = trees.find_orphans_of(&id.name, &stored).await;
+        let orphans = trees.end_outdated(&id.name, found, |it| trees.is_outdated(id, it)).await;
+        let running = previous_children(&orphans);
         inherited.extend(trees.inherit_orphans(&id.name, &orphans, &running).await);
-        let former = trees.newest(id, term, recorded, running.clone());
+        let former = trees.newest(id, term, recorded, running);
         trees.leave_out_lost(id, &root, &mut stored, &former);
         let tree = self.raise(id, &root, &stored, stored.spec(trees)?, former).await;
         let tree = tree.map_err(|error| error.to_string())?;
         trees.follow_declarations();
-        trees.end_others(orphans, &running);
+        trees.end_others(orphans);
         Ok(tree)
     }
 }

@@ -2,9 +2,11 @@
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use mobula_actors::demand::Demand;
 use mobula_actors::{Actor, Fault, Reply, protocol};
+use mobula_decisions::placement::Capacity;
 use mobula_durable::{
     Durable, DurableBuilder, DurableNode, DurableTrees, Entity, EntityRef, Flow, Tx,
     UnreliableJournal, Workflow,
@@ -92,11 +94,16 @@ fn lose_a_mistaken_root(paths: [&'static str; 3], tree: fn(SupervisorSpec) -> Su
     Simulation::new().seeds(0..6).repeat_first(0).run(async move |cluster| {
         let database = UnreliableJournal::new().await.unwrap();
         let journal = database.journal();
-        let program = Program::new(move |node| till::host(node, journal.clone()));
-        for _ in 0..3 {
-            cluster.add(&program).await;
+        // Without the root, there is no room for a new run beside the old ones.
+        for drawers in [3, 2, 1] {
+            let counters = [("drawers".to_owned(), drawers)].into();
+            let capacity = Capacity { counters, actors: 100, ..Capacity::default() };
+            let journal = journal.clone();
+            let host = move |node| till::host(node, journal.clone()).capacity(capacity.clone());
+            cluster.add(&Program::new(host)).await;
         }
-        let add_till = |spec: SupervisorSpec, id| spec.child(id, Till::spec(0).anywhere());
+        let till = || Till::spec(0).needs(Demand::default().counter("drawers", 1)).anywhere();
+        let add_till = |spec: SupervisorSpec, id| spec.child(id, till());
         let tills =
             ["a", "b", "c"].into_iter().fold(Supervisor::spec(Strategy::OneForOne), add_till);
         let spec = tree(tills).named("store");
@@ -120,9 +127,11 @@ fn lose_a_mistaken_root(paths: [&'static str; 3], tree: fn(SupervisorSpec) -> Su
         }
         cluster.kill(&nodes[0]);
         cluster.heal();
+        let began = Instant::now();
         for (path, total) in paths.into_iter().zip(totals) {
             assert_eq!(eventually(async || add(&nodes[1], path).await).await, total + 1, "{path}");
         }
+        assert!(began.elapsed() < Duration::from_secs(5), "a new run has waited for a drawer");
     });
 }
 
