@@ -238,7 +238,7 @@ impl Trees {
         self.hosting.is_orphan(actor) && is_permitted && self.hosting.adopt(successor, actor, epoch)
     }
 
-    /// Ends the orphans that are outdated, since their successors may need their resources, and returns the
+    /// Kills the orphans that are outdated, since their successors may need their resources, and returns the
     /// others (OP-3).
     pub(super) async fn end_outdated(
         &self,
@@ -251,12 +251,14 @@ impl Trees {
         if !outdated.is_empty() {
             self.inherit_orphans(tree, &outdated, &[]).await;
         }
-        for (host, orphan) in &outdated {
+        for (host, Orphan { child, actor, epoch, .. }) in outdated {
             tracing::warn!(
-                target: "mobula::node", tree, child = orphan.child, %host,
+                target: "mobula::node", tree, child, %host,
                 "a run of a child is ended instead of adopted, because the records of its tree name another run"
             );
-            self.end_orphan(*host, orphan);
+            let exit = Exit::Fenced(epoch.next());
+            self.peers.tell(host, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: true });
+            self.peers.tell(host, HostingMsg::Retire { actor, epoch });
         }
         current
     }
@@ -265,20 +267,17 @@ impl Trees {
     pub(crate) fn end_others(&self, found: Vec<(NodeId, Orphan)>) {
         let newest =
             BTreeSet::from_iter(previous_children(&found).into_iter().map(|it| (it.actor, it.run)));
-        for (node, orphan @ Orphan { actor, epoch, .. }) in found {
+        for (node, Orphan { actor, epoch, .. }) in found {
             // An adopted run may have ended since, and its messages then wait for the next one.
             let is_adopted = newest.contains(&(actor, Some((epoch, node))))
                 && self.routing.children.epoch(actor) >= Some(epoch);
             if !is_adopted {
-                self.end_orphan(node, &orphan);
+                let exit = Exit::Shutdown;
+                self.peers
+                    .tell(node, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: false });
+                self.peers.tell(node, HostingMsg::Retire { actor, epoch });
             }
         }
-    }
-
-    fn end_orphan(&self, host: NodeId, orphan: &Orphan) {
-        let (actor, epoch, exit) = (orphan.actor, orphan.epoch, Exit::Shutdown);
-        self.peers.tell(host, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: false });
-        self.peers.tell(host, HostingMsg::Retire { actor, epoch });
     }
 
     /// Lets actors whose home is dead continue for a while, and then ends them (OP-1).
