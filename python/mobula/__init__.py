@@ -23,7 +23,7 @@ from ._aliases import Aliases as _Aliases
 from ._errors import MobulaError
 from ._process.actor import Actor
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 __all__ = [
     "Actor",

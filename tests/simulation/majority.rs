@@ -92,7 +92,7 @@ fn only_the_larger_side_of_a_partition_retires_the_other_and_goes_on_when_they_m
     });
 }
 
-/// RD-4.
+/// RD-3.
 #[test]
 fn retired_members_end_when_the_sides_meet_although_the_majority_has_shrunk_to_one_node() {
     simulate(async |cluster| {
@@ -122,7 +122,7 @@ fn retiring_can_be_turned_off() {
     });
 }
 
-/// RD-4.
+/// RD-3.
 #[test]
 fn scripts_do_not_help_the_smaller_side_whether_it_is_retired_or_not() {
     Simulation::new().seeds(0..4).repeat_first(0).run(async |cluster| {

@@ -74,8 +74,7 @@ impl NetConfig {
             #[cfg(feature = "simulation")]
             memory_network: None,
             versions,
-            own_features: hello::feature::BULK_AS_CALLS
-                | hello::feature::DIRECT
+            own_features: hello::feature::DIRECT
                 | u64::from(hello::RELEASE) << hello::RELEASE_SHIFT,
         }
     }

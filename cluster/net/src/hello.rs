@@ -20,7 +20,7 @@ use super::{frame::Violation, limits::ADDRESS_BYTES_MAX};
 pub(super) const VERSIONS: RangeInclusive<u16> = 3..=3;
 
 /// The number of this release, which is the minor version of the package.
-pub(super) const RELEASE: u8 = 6;
+pub(super) const RELEASE: u8 = 7;
 /// The release stands in the highest byte of the features.
 pub(super) const RELEASE_SHIFT: u32 = 56;
 
@@ -66,10 +66,8 @@ impl Class {
     }
 }
 
-/// The features of this layer. The lower 32 bits belong to the layers above.
+/// The features of this layer. The lower 32 bits belong to the layers above, and bit 32 is unused.
 pub(super) mod feature {
-    /// A node that does not listen accepts bulk messages on the call lane. Every node sets it.
-    pub(crate) const BULK_AS_CALLS: u64 = 1 << 32;
     /// The sender is a relay if it listens, and otherwise uses relays.
     pub(crate) const RELAY: u64 = 1 << 33;
     /// The sender accepts direct connections.
@@ -164,19 +162,15 @@ impl Hello {
         }
     }
 
-    /// Returns the number of the sender's release, or 0 for one from before these numbers.
+    /// Returns the number of the sender's release, or 0 if it states none.
     pub(super) fn release(&self) -> u8 {
         (self.features >> RELEASE_SHIFT) as u8
     }
 
     /// Refuses a peer that is more than one release away (HL-1).
     pub(super) fn check_release(&self) -> Result<(), HelloError> {
-        let theirs = match self.release() {
-            0 => "0.4.0 or earlier".into(),
-            number if number.abs_diff(RELEASE) > 1 => format!("0.{number}.0"),
-            _ => return Ok(()),
-        };
-        Err(HelloError::Release { theirs })
+        let theirs = self.release();
+        (theirs.abs_diff(RELEASE) <= 1).ok_or(HelloError::Release { theirs })
     }
 
     pub(super) fn node(&self, key: PeerKey) -> NodeId {
@@ -192,11 +186,12 @@ pub(super) enum HelloError {
     )]
     Version { ours: RangeInclusive<u16>, theirs: RangeInclusive<u16> },
     #[error(
-        "the peer runs Mobula {theirs} and this node 0.{RELEASE}.0, but only consecutive releases form \
-         a cluster: upgrade all nodes by one release at a time, or stop them all, back up the journal \
-         and start the new ones"
+        "the peer runs {} release of Mobula than this node's 0.{RELEASE}.0, but only consecutive releases \
+         form a cluster: upgrade all nodes by one release at a time, or stop them all, back up the journal \
+         and start the new ones",
+        if *theirs < RELEASE { "a much older" } else { "a much newer" }
     )]
-    Release { theirs: String },
+    Release { theirs: u8 },
     #[error(transparent)]
     Violation(#[from] Violation),
 }
@@ -231,9 +226,8 @@ mod tests {
         let check = |features| Hello { features, ..hello() }.check_release();
         let accepted = (1..=u8::MAX).filter(|it| check(u64::from(*it) << RELEASE_SHIFT).is_ok());
         assert_eq!(Vec::from_iter(accepted), [RELEASE - 1, RELEASE, RELEASE + 1]);
-        // These are the features of 0.4.0, which has no number.
-        let refused = check(feature::BULK_AS_CALLS | feature::DIRECT | 3).unwrap_err().to_string();
-        assert!(refused.contains("0.4.0 or earlier") && refused.contains("one release at a time"));
+        let refused = check(u64::from(RELEASE + 2) << RELEASE_SHIFT).unwrap_err().to_string();
+        assert!(refused.contains("much newer") && refused.contains("one release at a time"));
     }
 
     #[test]

@@ -105,7 +105,7 @@ impl Hub {
         }
     }
 
-    /// The largest message that may arrive on a lane; see `feature::BULK_AS_CALLS`.
+    /// The largest message that may arrive on a lane. A node that does not listen gets bulk messages as calls.
     pub(super) fn received_bytes_max(&self, lane: Lane) -> usize {
         let takes_bulk = lane == Lane::Call && self.address.get().is_none();
         let bulk = if takes_bulk { self.limits.bulk_message_bytes_max } else { 0 };

@@ -29,7 +29,6 @@ use crate::members::retirement::RETIRE_AFTER_DEFAULT;
 use crate::members::seeds::{Seeds, with_ip};
 use crate::objects::shared_memory::SharedMemory;
 use crate::programs::Programs;
-use crate::routing::encodings::{MORE_NAMES, NAMES};
 use crate::routing::inbound::NetworkHandler;
 use crate::routing::shapes::SHAPES;
 use crate::running::assemble;
@@ -312,7 +311,7 @@ impl NodeBuilder {
         config.listen = self.listen.clone();
         config.announce = self.announce.clone();
         (config.relay, config.relayed, config.mdns) = (self.relay, self.relayed, self.mdns);
-        config.features = SHAPES | NAMES | MORE_NAMES;
+        config.features = SHAPES;
         config.actors = self.network.is_none().then(Handle::current);
         let id = NodeId { key: config.identity.peer_key(), boot: config.boot };
         let runtime = if self.shares_runtime { System(None) } else { System::start()? };

@@ -42,8 +42,8 @@ pub(crate) fn describe(
     if has_switched {
         program.state(&[KIND_PREFIX, kind].concat(), "journal");
     }
-    // A program of 0.5.0 reads no such fact, but fails the check if it lacks a stored type. So a running node
-    // has this type after the switch, and a new program always has it.
+    // A program fails the check if it lacks a stored type, and nodes of the previous release state this one
+    // after the switch. So a new program always has it.
     if has_switched || program.search_deadline().is_none() {
         program.stored::<()>(&format!("keyed {kind} in the journal"));
     }

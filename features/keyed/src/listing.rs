@@ -45,7 +45,7 @@ pub async fn list<A: Kind<Args = String>>(node: &Node) -> Result<Vec<String>, Ca
 /// Returns the reminders of a key, the earliest first, as its latest checkpoint has them. It does not wake the key.
 ///
 /// # Errors
-/// As for [`list`]. A host of release 0.5.0 rejects the call.
+/// As for [`list`].
 ///
 /// # Examples
 /// ```no_run

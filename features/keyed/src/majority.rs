@@ -109,17 +109,10 @@ impl<A: Kind> Shards<A> {
     /// Sends each copy to the two hosts that should have it once this host has left. They cannot take the shards over
     /// without a majority (KJ-2). Returns whether another attempt is needless.
     pub(crate) async fn pass_copies(&self) -> bool {
-        let (view, node) = (self.directory.view(), self.directory.node());
-        let Some(node) = node.filter(|_| !view.staying.is_empty()) else { return true };
-        if view.staying.iter().any(|host| extension::is_of_previous_release(&node, *host)) {
-            tracing::error!(
-                target: "mobula::keyed", kind = A::NAME,
-                "this node leaves without a majority, and hosts of the previous release cannot take its copies, \
-                 so keys may start with empty state: restore the majority before you stop another host"
-            );
+        let view = self.directory.view();
+        if view.staying.is_empty() || self.directory.node().is_none() {
             return true;
         }
-        drop(node);
         let mut copies = Vec::new();
         for shard in (0..=Shard::MAX).filter(|shard| self.replicas.get(*shard).trace.is_copy()) {
             let owner = view.owner(shard);

@@ -53,9 +53,9 @@ pub(crate) enum Request {
     Pass { parcel: Parcel, mail: Mail, reply: Reply<bool> },
     /// Delete the checkpoint of a key that sleeps or has a reminder.
     Delete { key: String, reply: Reply<Deletion> },
-    /// Keep these entries for the next owner, whoever that is. Nodes of 0.5.0 lack this request.
+    /// Keep these entries for the next owner, whoever that is.
     Keep { shard: Shard, entries: Vec<(String, Entry)>, reply: Reply<()> },
-    /// Say what is known of each of these shards. Nodes of 0.5.0 lack this request.
+    /// Say what is known of each of these shards.
     Traces { shards: Vec<Shard>, reply: Reply<Traces> },
 }
 
@@ -127,7 +127,7 @@ pub(crate) struct Entry {
     /// Its actor runs, so the next owner starts it at once.
     pub(crate) is_awake: bool,
     pub(crate) reminders: Vec<Reminder>,
-    /// They outlast a deletion. Nodes of 0.5.0 lack this field.
+    /// They outlast a deletion.
     #[serde(default)]
     pub(crate) answers: Vec<Answer>,
     /// Until then only a message starts the key. Only the node that runs it knows this and the failed starts.

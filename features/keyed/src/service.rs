@@ -97,13 +97,7 @@ pub struct KeyedStatus {
     pub unsettled_shards: usize,
     /// Whether the kind has switched to the [journal](KeyedOptions::journal), and all keys of this node are there.
     /// When this holds on each host, all of them can be lost.
-    #[serde(default, deserialize_with = "false_if_missing")]
     pub is_in_journal: bool,
-}
-
-/// A status is read by position, and that of release 0.5.0 ends before this field.
-fn false_if_missing<'de, D: serde::Deserializer<'de>>(field: D) -> Result<bool, D::Error> {
-    Ok(bool::deserialize(field).unwrap_or(false))
 }
 
 impl KeyedBuilder for NodeBuilder {

@@ -125,7 +125,7 @@ impl<A: Kind> Shards<A> {
         }
         match request {
             Request::HandOver { shards, hosts, reply }
-                if self.agrees(&shards, &hosts) && !self.must_refuse(from) =>
+                if self.agrees(&shards, &hosts) =>
             {
                 self.let_go(&shards);
                 let this = self.clone();

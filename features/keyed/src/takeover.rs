@@ -12,7 +12,6 @@ use std::sync::Arc;
 use futures::future::{join, join_all};
 use mobula_actors::Kind;
 use mobula_actors::id::NodeId;
-use mobula_node::extension::is_of_previous_release;
 
 use crate::limits::VIEW_INTERVAL;
 use crate::protocol::{Leaver, Request, Trace, Traces};
@@ -155,11 +154,8 @@ impl<A: Kind> Shards<A> {
         self.ask(host, |reply| Request::HandOver { shards, hosts, reply }).await?
     }
 
-    /// Returns no traces if the host does not answer, or is too old for the question.
+    /// Returns no traces if the host does not answer.
     async fn ask_for_traces(&self, host: NodeId, shards: &[Shard]) -> Traces {
-        if self.directory.node().is_none_or(|node| is_of_previous_release(&node, host)) {
-            return Traces::default();
-        }
         let request = |reply| Request::Traces { shards: shards.to_vec(), reply };
         self.ask(host, request).await.unwrap_or_default()
     }

@@ -93,7 +93,7 @@ fn status_text(status: &Status) -> String {
     let _ = write!(text, "{} nodes, as {} sees them", living.count() - visitors, status.asked.key);
     text +=
         &if visitors > 0 { format!(", and {visitors} scripts or commands\n") } else { "\n".into() };
-    text.extend(status.majority.iter().map(|majority| majority_text(majority, &status.nodes)));
+    text.push_str(&majority_text(&status.majority, &status.nodes));
     text + &silent_text(&status.silent)
 }
 
@@ -273,13 +273,11 @@ fn status_json(status: &Status) -> Value {
             "actors": node.actors,
         })
     });
-    let majority = status.majority.as_ref().map(|majority| {
-        json!({
-            "counted": majority.counted,
-            "reachable": majority.reachable,
-            "spare": majority.spare(),
-            "dead": majority.dead.iter().map(node_json).collect::<Vec<_>>(),
-        })
+    let majority = json!({
+        "counted": status.majority.counted,
+        "reachable": status.majority.reachable,
+        "spare": status.majority.spare(),
+        "dead": status.majority.dead.iter().map(node_json).collect::<Vec<_>>(),
     });
     json!({
         "asked": node_json(&status.asked),

@@ -50,7 +50,6 @@ pub const KINDS: [&str; 12] = [
     // Any program, in `mobula submit`.
     "mobula.code.job",
     "mobula.code.job-attempt",
-    "mobula.code.job-run",
     // Keyed Python actors. The protocol that copies their states has the same name.
     "mobula.code.keyed",
     "mobula.code.keyed-journal",

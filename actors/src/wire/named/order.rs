@@ -1,7 +1,7 @@
 //! Keeps the order of the arguments in a stored message of a `#[subscriber]`, which are a tuple.
 //!
 //! A variant with a name is found by that name, so its number is free to hold a hash of the names of its arguments.
-//! Release 0.5.0 ignores it, and reads the arguments by their position.
+//! A stored reminder without it is read by position.
 
 use std::sync::Once;
 

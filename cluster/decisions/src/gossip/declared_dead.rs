@@ -147,9 +147,7 @@ impl<P: Peer> Swim<P> {
         if !self.is_accused_by(now, from) {
             self.death_reports.insert(from, first);
         }
-        // Nodes of 0.5.0 count visitors. Such a visitor may only second a resident, which would never give in.
-        let has_weight = !self.is_visitor(from) || self.is_outweighed_by_resident(now);
-        let theirs = alive.filter(|_| has_weight).unwrap_or(0);
+        let theirs = alive.unwrap_or(0);
         let is_larger = (theirs, self.me) > (self.side_against(now, from), from);
         let report = self.death_reports.get_mut(&from)?;
         if report.is_larger != is_larger {
@@ -159,13 +157,6 @@ impl<P: Peer> Swim<P> {
         report.has_retired = theirs >= RETIREMENT_WEIGHT;
         report.is_weightless |= alive == Some(0);
         Some(*report)
-    }
-
-    fn is_outweighed_by_resident(&self, now: Time) -> bool {
-        self.death_reports.iter().any(|(peer, report)| {
-            let is_current = report.is_settled() && self.is_accused_by(now, *peer);
-            report.is_larger && is_current && self.seems_resident(*peer)
-        })
     }
 
     /// A visitor that has joined the other side sends this node no record, so only its report shows what it is.

@@ -276,16 +276,6 @@ fn a_won_tie_and_a_vote_are_not_added_up_to_a_majority() {
     assert!(steps_down(gossip, &[(0, 2), (2, 2), (3, 2)]));
 }
 
-// G-5: visitors of 0.5.0 count themselves.
-#[test]
-fn the_size_that_visitors_report_counts_only_if_a_resident_reports_a_larger_side_too() {
-    let gossip = || node_among(&[2, 3], &[4, 5], &[3, 4, 5]);
-    assert!(!steps_down(gossip(), &[(3, 1), (4, 3), (5, 3)]));
-    assert!(!steps_down(node_among(&[], &[4, 5], &[4, 5]), &[(4, 3), (5, 3)]));
-    // A resident of 0.5.0 counts them too, and would never give in.
-    assert!(steps_down(gossip(), &[(3, 3), (4, 3), (5, 3)]));
-}
-
 // G-5: their records never arrive, since they consider this node dead.
 #[test]
 fn visitors_that_have_joined_the_other_side_end_nobody() {

@@ -269,7 +269,7 @@ async fn a_node_older_than_the_previous_release_is_refused_with_the_steps_to_upg
     let mut new = Node::start(config(&second, &[&first])).await;
     new.dial(&old);
     let DialOutcome::Other(why) = new.outcome().await else { panic!("a reason") };
-    assert!(why.contains("0.4.0 or earlier") && why.contains("one release at a time"), "{why}");
+    assert!(why.contains("much older") && why.contains("one release at a time"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -119,7 +119,7 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ("mobula.routing/1", &[
         (&["Locate"], Right(Locate), Ordinary),
         (&["Checkpoint"], Right(Checkpoint), DestroysState),
-        (&["Succeeded", "HandOver", "Roots"], Right(Start), Ordinary),
+        (&["Succeeded", "Roots"], Right(Start), Ordinary),
         // The frame within needs its own rights as well.
         (&["Oversized"], Right(Objects), Ordinary),
         (&["Moved", "Ended", "Flush"], Anybody, Ordinary),

@@ -32,7 +32,7 @@ impl Description {
                 shown.insert(stand_in.filter(|_| bytes <= STAND_INS_BYTES_MAX).unwrap_or_default());
             }
             shown.extend((Instant::now() >= deadline).then(Vec::new));
-            // A program of 0.5.0 ignores the arguments of a subject that it lacks.
+            // A program ignores the arguments of a subject that it lacks.
             self.older.extend((!shown.is_empty()).then(|| Samples {
                 subject: [prefix, subject].concat(),
                 part: Part::Arguments,

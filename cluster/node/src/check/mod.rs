@@ -183,7 +183,7 @@ impl Description {
     }
 }
 
-/// The subject for the arguments of a kind with their names. The kind itself has them as a tuple, and 0.5.0 compares both.
+/// The subject for the arguments of a kind with their names. The kind itself has them as a tuple.
 fn new_of(kind: &str) -> String {
     format!("`new` of {kind}")
 }

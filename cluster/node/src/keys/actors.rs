@@ -16,7 +16,6 @@ use super::VIEW_INTERVAL;
 use super::directory::Directory;
 use super::protocol::KeyMsg;
 use super::view::{Shard, shard_of};
-use crate::extension::is_of_previous_release;
 use crate::hosting::state::ActorState;
 
 /// The keyed actors of one kind on a host.
@@ -98,15 +97,9 @@ impl Directory {
     /// Returns the reminders of a key, the earliest first, without starting its actor.
     ///
     /// # Errors
-    /// As for [`list_keys`](Self::list_keys), or if a host is of the previous release.
+    /// As for [`list_keys`](Self::list_keys).
     #[doc(hidden)]
     pub async fn reminders_of(&self, key: &str) -> Result<Vec<ReminderStatus>, CallError> {
-        let is_old =
-            |host: &NodeId| self.node().is_some_and(|it| is_of_previous_release(&it, *host));
-        if self.view().hosts.iter().any(is_old) {
-            let why = "hosts of the previous release cannot show reminders: finish the upgrade";
-            return Err(CallError::Rejected(Why::Incompatible(why.into())));
-        }
         let label = self.label();
         let request =
             |reminders| KeyMsg::Reminders { label: label.into(), key: key.into(), reminders };

@@ -34,7 +34,7 @@ pub(crate) enum KeyMsg {
     Keys { label: String, shard: Shard, from: String, page: Reply<Option<KeyPage>> },
     /// Asks for the state of a key, with the same `None`.
     State { label: String, key: String, state: Reply<Option<ActorState>> },
-    /// Asks for the reminders of a key, with the same `None`. Nodes of 0.5.0 lack this request.
+    /// Asks for the reminders of a key, with the same `None`.
     Reminders { label: String, key: String, reminders: Reply<Option<Vec<ReminderStatus>>> },
 }
 protocol!(KeyMsg = "mobula.keys/1", cold);

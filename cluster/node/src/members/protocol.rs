@@ -26,8 +26,7 @@ pub(crate) enum MemberMsg {
     KeepAlive,
     /// Asks how far the receiver is with joining.
     JoinState(Reply<JoinState>),
-    /// Says what the sender knows of these members, and asks what the receiver does. Nodes of 0.5.0 lack this and the
-    /// next request.
+    /// Says what the sender knows of these members, and asks what the receiver does.
     Fates { fates: Vec<(NodeId, Fate)>, reply: Reply<Vec<Fate>> },
     /// Retires the dead members that have this name.
     Retire { name: String, reply: Reply<Vec<NodeId>> },

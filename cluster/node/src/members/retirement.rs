@@ -7,16 +7,15 @@
 //! - **RD-1** Unless an operator orders it, a member is retired only by a node that saw it die, and only if most of
 //!   the members that were counted then, and still are, consider it dead.
 //! - **RD-2** A visitor is retired when it dies, so that a node that has never met it does not count it either.
-//! - **RD-3** No vote is held while a node of the previous release is connected.
-//! - **RD-4** A retired member that was only cut off ends when the sides meet, whichever side is larger by then.
+//! - **RD-3** A retired member that was only cut off ends when the sides meet, whichever side is larger by then.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use mobula_actors::CallError;
 use mobula_actors::id::{NodeId, PeerKey};
+use mobula_actors::{CallError, Why};
 use mobula_decisions::machine::SharedSort;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -47,9 +46,6 @@ pub enum RetireError {
         "no dead member {0:?} counts against the majority: `mobula status` lists those that do"
     )]
     NotDead(String),
-    /// All nodes are of the previous release, which retires nobody.
-    #[error("all nodes are of the previous release: add one of this release first")]
-    PreviousRelease,
     /// No node has accepted the request.
     #[error("no node has accepted the request: {0}")]
     Call(#[from] CallError),
@@ -87,7 +83,7 @@ impl Node {
         };
         let answers = join_all(nodes.into_iter().filter_map(order)).await;
         if answers.is_empty() {
-            return Err(RetireError::PreviousRelease);
+            return Err(CallError::Rejected(Why::Unreachable).into());
         }
         let (mut retired, mut failure) = (BTreeSet::new(), None);
         for answer in answers {
@@ -233,14 +229,10 @@ impl Peers {
         let others = self.other_residents();
         let is_promising = deaths.iter().any(|(time, _)| self.are_most(&others, *time));
         let may_vote = retire_after < Duration::MAX && !self.membership.is_visitor(self.id);
-        if !is_promising || !may_vote || self.is_connected_to_previous_release() {
+        if !is_promising || !may_vote {
             return;
         }
-        // Only a connection tells the release of a node.
         self.connect_to_residents().await;
-        if self.is_connected_to_previous_release() {
-            return;
-        }
         let voters = self.connected_residents();
         let dead = Vec::from_iter(deaths.iter().map(|(_, node)| *node));
         let answers = self.exchange_fates(&voters, &dead).await;
@@ -315,7 +307,7 @@ impl Peers {
         self.tell_gossip_of_retirements();
     }
 
-    /// RD-4. Visitors are left out, since a minority retires them too.
+    /// RD-3. Visitors are left out, since a minority retires them too.
     fn tell_gossip_of_retirements(&self) {
         let mut driven = self.membership.driven();
         let members = driven.gossip.members().map(|it| NodeId { key: it.key, boot: it.boot });
@@ -334,15 +326,10 @@ impl Peers {
         let _ = timeout(ANSWER_WITHIN, self.until(are_linked)).await;
     }
 
-    /// The other residents of this release to which there is a connection.
+    /// The other residents to which there is a connection.
     fn connected_residents(&self) -> Vec<NodeId> {
         let mut residents = self.other_residents();
-        residents.retain(|node| self.link(*node).is_some_and(|it| !it.is_of_previous_release()));
+        residents.retain(|node| self.link(*node).is_some());
         residents
-    }
-
-    fn is_connected_to_previous_release(&self) -> bool {
-        let mut links = self.linked().into_iter().filter_map(|node| self.link(node));
-        links.any(|link| link.is_of_previous_release())
     }
 }

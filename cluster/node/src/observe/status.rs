@@ -130,7 +130,7 @@ pub(crate) enum StatusQuery {
     Outline { outline: Reply<Outline> },
     /// Asks what the deploy of a program would do here, and which of its trees have their roots here.
     Judge { new: Box<Rehearsal>, findings: Reply<(Vec<Finding>, Vec<String>)> },
-    /// Requests how this node counts the members. Nodes of 0.5.0 lack this query.
+    /// Requests how this node counts the members.
     Majority { majority: Reply<Majority> },
 }
 

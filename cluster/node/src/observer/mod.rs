@@ -58,8 +58,8 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// Nodes in that view that are not gone and did not reply in time.
     pub silent: Vec<NodeId>,
-    /// How that node counts the members; `None` if it is of the previous release.
-    pub majority: Option<Majority>,
+    /// How that node counts the members.
+    pub majority: Majority,
 }
 
 /// The supervision trees of a cluster.
@@ -154,11 +154,8 @@ impl Observer {
     pub async fn status(&self, timeout: Duration) -> Result<Status, ObserverError> {
         let deadline = deadline_after(timeout);
         let mut nodes = self.nodes(self.first, deadline).await?;
-        let mut majority = None;
-        if self.cluster.peers.link(self.first).is_some_and(|link| !link.is_of_previous_release()) {
-            let ask = |majority| StatusQuery::Majority { majority };
-            majority = Some(ask_of(&self.cluster, self.first, deadline, ask).await?);
-        }
+        let ask = |majority| StatusQuery::Majority { majority };
+        let majority = ask_of(&self.cluster, self.first, deadline, ask).await?;
         let asked = self.each(&nodes, deadline, |count| StatusQuery::Actors { count });
         let answers: HashMap<_, _> = asked.await.into_iter().collect();
         let mut silent = Vec::new();

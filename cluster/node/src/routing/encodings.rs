@@ -16,11 +16,6 @@ use crate::routing::credit::SendWindow;
 use crate::routing::frames::NAMED;
 use crate::routing::shape_exchange::Introduced;
 
-/// The bit in the hello for values with names. Every node sets it.
-pub(crate) const NAMES: u64 = 2;
-/// The bit for aliases and the names of the arguments of `new`. A node of 0.5.0 takes a peer without it for an older one.
-pub(crate) const MORE_NAMES: u64 = 4;
-
 impl Routing {
     /// Returns the target of the frame for a message.
     #[cold]

@@ -29,8 +29,6 @@ pub(crate) enum RoutingMsg {
     Checkpoint { actor: ActorId, epoch: Epoch, sequence: u64, state: Payload, stored: Reply<()> },
     /// Is answered when the receiver has read all that the sender has put on the call lane before.
     Flush { read: Reply<()> },
-    /// No node sends this. It remains because variants are encoded by their positions.
-    HandOver { origins: Vec<u64> },
     /// The entries of the sender in the table of roots have changed.
     Roots { entries: Announcement, known: Reply<()> },
     /// A call or an answer that exceeds the limit for messages.
@@ -51,7 +49,6 @@ impl NodeProtocol for RoutingMsg {
             Self::Locate { .. }
             | Self::Moved { .. }
             | Self::Succeeded { .. }
-            | Self::HandOver { .. }
             | Self::Roots { .. }
             | Self::Oversized { .. }
             | Self::Flush { .. } => Ok(()),
@@ -61,7 +58,6 @@ impl NodeProtocol for RoutingMsg {
     async fn handle(self, from: NodeId, routing: Arc<Routing>) {
         match self {
             Self::Locate { actor, next, reply } => routing.answer_locate(actor, next, reply),
-            Self::HandOver { .. } => {}
             Self::Roots { entries, known } => {
                 routing.record_roots(from, entries);
                 known.send(());

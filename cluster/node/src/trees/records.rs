@@ -26,7 +26,7 @@ const ADDED: &str = "added/";
 const IDENTITY: &str = "child/";
 /// The same for their checkpoints.
 const STATE: &str = "state/";
-/// The same for the runs that wrote those checkpoints. Nodes of 0.5.0 keep these facts, but do not update them.
+/// The same for the runs that wrote those checkpoints.
 const WRITER: &str = "writer/";
 /// The checkpoint of a Python actor without state. It only shows that the constructor has once succeeded.
 pub(super) const NO_STATE: &[u8] = &[0, 0];

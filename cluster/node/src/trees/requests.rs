@@ -24,7 +24,7 @@ pub struct TreeStatus {
     /// The root, followed by its children in start order. After 1,000 lines, one more line counts the rest.
     pub lines: Vec<TreeLine>,
     /// Set while a node declares a spec for the tree that is not applied. It says what differs, and why.
-    // The answer that nodes of 0.5.0 send and read lacks this, so it is asked for on its own.
+    // The answer on the wire lacks this, so it is asked for on its own.
     #[serde(skip)]
     pub spec_differs: Option<String>,
 }

@@ -185,17 +185,13 @@ impl Schedule {
         let overlap = if is_queue { Overlap::Wait } else { self.overlap };
         let plan = Plan { pattern, zone, kind: kind.to_owned(), input, budget, overlap, is_queue };
         let name = &self.name;
-        let warning = match self.entity.query(SchedulerMsg::Kind).await {
-            Ok(Some(earlier)) if unversioned(&earlier) != unversioned(kind) => Some(format!(
+        let earlier = self.entity.query(SchedulerMsg::Kind).await?;
+        let replaced = earlier.filter(|earlier| unversioned(earlier) != unversioned(kind));
+        let warning = replaced.map(|earlier| {
+            format!(
                 "the schedule {name:?} has started {earlier}, and now starts {kind} instead: if both are to run, give each schedule a name of its own"
-            )),
-            Ok(_) => None,
-            // Release 0.5.0 knows neither this question nor queues.
-            Err(EntityError::Call(CallError::Rejected(Why::Incompatible(_)))) => is_queue.then(|| {
-                format!("an older node hosts the schedule {name:?}, which therefore runs only the latest of its waiting times: set it again after the upgrade")
-            }),
-            Err(error) => return Err(error),
-        };
+            )
+        });
         let next = self.entity.query(|reply| SchedulerMsg::Set(plan, reply)).await?;
         Ok((next.map_err(EntityError::Invalid)?, warning))
     }

@@ -55,7 +55,7 @@ pub(crate) struct Plan {
     pub(super) budget: Amounts,
     #[serde(default, skip_serializing_if = "is_allowed")]
     pub(super) overlap: Overlap,
-    /// `Overlap::Queue` is stored as `Wait` with this, so that release 0.5.0 can read it.
+    /// `Overlap::Queue` is stored as `Wait` with this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_queue: bool,
 }

@@ -36,7 +36,7 @@ pub(super) struct ChildRecord {
     /// Where it last ran.
     pub(super) node: Option<NodeId>,
     pub(super) checkpoint: Option<ByteBuf>,
-    /// The run that has stored the checkpoint. A root of release 0.5.0 drops this.
+    /// The run that has stored the checkpoint. Older records lack this.
     #[serde(default)]
     pub(super) writer: Option<Epoch>,
     pub(super) added: Option<Added>,

@@ -46,7 +46,6 @@ pub(crate) struct Switch {
     /// The hosts that have the option, if this host has it.
     with_option: Option<Arc<Directory>>,
     switched: SetOnce<()>,
-    has_refused_a_host: AtomicBool,
 }
 
 /// Returns the further label of the hosts that have the option.
@@ -150,19 +149,6 @@ impl<A: Kind> Shards<A> {
         } else if let Some(obstacle) = self.obstacle().filter(|_| !self.knows_where_keys_are()) {
             reject_overdue(inbox, &obstacle);
         }
-    }
-
-    /// Whether a host is too old to understand the mark, and so must get no shard.
-    pub(crate) fn must_refuse(&self, host: NodeId) -> bool {
-        let is_old = |node: Node| extension::is_of_previous_release(&node, host);
-        let refuses = self.switch.has_switched() && self.directory.node().is_some_and(is_old);
-        if refuses && !self.switch.has_refused_a_host.swap(true, Ordering::SeqCst) {
-            tracing::error!(
-                target: "mobula::keyed", kind = A::NAME, %host,
-                "a host of the previous release cannot read keys in a journal, so its share is not served: stop it"
-            );
-        }
-        refuses
     }
 
     /// Lets the journal wake the keys, and begins to wait for the switch.

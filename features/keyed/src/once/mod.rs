@@ -166,7 +166,6 @@ impl<M: Protocol> Prepared<M> {
         })?;
         let stopped = || CallError::Rejected(Why::Stopped);
         let node = extension::node_of(&engine).ok_or_else(stopped)?;
-        check_hosts(&node, &Directory::of(&node, &to.label)).map_err(CallError::Rejected)?;
         let schema = Schema::of::<Addressed<Request<M>>>();
         let carrier = KeyCarrier::new(&node, to, Some(schema)).ok_or_else(stopped)?;
         let gateway = ActorRef::to_key(&engine, to.clone(), carrier.for_call_once().into_route());
@@ -180,15 +179,6 @@ impl<M: Protocol> Prepared<M> {
 impl<M: Protocol> Protocol for Request<M> {
     const NAME: &'static str = M::NAME;
     const IS_COLD: bool = true;
-}
-
-/// Fails if a host would lose answers, be it as the owner of a key or as its backup.
-fn check_hosts(node: &Node, directory: &Directory) -> Result<(), Why> {
-    if directory.view().hosts.iter().any(|host| extension::is_of_previous_release(node, *host)) {
-        let why = "hosts of the previous release cannot store the answers of `call_once`: finish the upgrade";
-        return Err(Why::Incompatible(why.into()));
-    }
-    Ok(())
 }
 
 impl<M, T> fmt::Debug for OnceCall<M, T> {

@@ -200,7 +200,7 @@ impl Deployment {
         let mark = Rehearsal::VARIABLE.as_bytes();
         if !program.bytes.windows(mark.len()).any(|bytes| bytes == mark) {
             note(
-                "the deploy is not checked: the program is a script, or of an earlier release of Mobula",
+                "the deploy is not checked: the program is a script",
             );
             return Ok(());
         }
@@ -244,18 +244,13 @@ impl Deployment {
         let certificate = self.state.cluster_key()?.admit(identity.peer_key(), IMPORT_LIFETIME);
         upload(node, "import.key", &identity.secret()).await?;
         upload(node, "import.cert", &certificate.to_text()).await?;
-        // An earlier release does not know the flag, and exits with 2.
         let run =
             "status=0; sh -s 2>&1 || status=$?; rm -f import.key import.cert; echo; echo $status";
         match node.run(run, script.as_bytes()).await?.rsplit_once('\n') {
-            Some((said, "1")) => {
+            Some((said, status)) if status != "0" => {
                 note(said.trim());
                 return Err("its new code does not load, so no node was replaced")
                     .context(&node.name);
-            }
-            Some((said, status)) if status != "0" => {
-                let cause = said.lines().next().unwrap_or_default();
-                note(&format!("{}: its new code is not checked: {cause}", node.name));
             }
             Some((said, _)) => {
                 let notes = said.lines().filter_map(|line| line.strip_prefix("mobula: "));

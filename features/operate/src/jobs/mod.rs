@@ -8,7 +8,6 @@ mod duty;
 mod job;
 mod leftovers;
 mod output;
-mod previous_release;
 mod process;
 pub(crate) mod protocol;
 mod runner;
@@ -30,7 +29,6 @@ pub(crate) fn host(builder: NodeBuilder) -> NodeBuilder {
     builder
         .host::<Submission>()
         .host::<runner::Runner>()
-        .host::<previous_release::ReportingRunner>()
 }
 
 /// Makes its node the first holder of a job as it starts.
@@ -66,7 +64,7 @@ mod tests {
     #[test]
     fn jobs_need_the_right_to_send_code() {
         for kind in
-            [Submission::NAME, runner::Runner::NAME, previous_release::ReportingRunner::NAME]
+            [Submission::NAME, runner::Runner::NAME]
         {
             let limited = Rights::of([Verb::Start]);
             assert!(limited.may_start(kind, &[0; 5]).is_err());

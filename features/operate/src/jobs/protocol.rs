@@ -16,7 +16,7 @@ pub(super) const INTERRUPTED: &str = "the job was interrupted: its node has stop
 pub(crate) struct JobSpec {
     pub(crate) token: Token,
     pub(crate) submitted_us: u64,
-    /// Empty, unless nodes of 0.5.0 keep the job as [fixed replicas](super::previous_release).
+    /// Always empty. Nodes of the previous release cannot read a job without this field.
     pub(crate) replicas: Vec<NodeId>,
     pub(crate) command: Vec<String>,
     /// The files of the working directory, by name.
@@ -42,9 +42,6 @@ pub(crate) enum JobMsg {
     Read(String, Position, Reply<Option<Progress>>),
     /// The answer is `None` if the node has no such job.
     Cancel(String, Reply<Option<()>>),
-    /// Goes to one of the `replicas` of a job. The answer is whether the update was accepted. Repeating an update has
-    /// no effect.
-    Update(Token, Update, Reply<bool>),
 }
 protocol!(JobMsg = "mobula.jobs/1", cold);
 

@@ -34,20 +34,33 @@ impl Actor for Runner {
 
     async fn start((spec, number): Self::Args, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let node = Node::of(ctx)?;
-        let (roles, id, runner) = (roles_of(&node)?, spec.token.job_id(), ctx.me());
-        let run = async move |attempt, prepared| {
-            // A runner ends with the holder that has placed it, and the next holder places another one.
-            let locked = tokio::select! {
-                locked = roles.lock(&id) => locked,
-                () = until_down(&runner) => return,
+        let roles = roles_of(&node)?;
+        let here = node.id().ok_or_else(|| Fault::new("the node is not part of a cluster"))?;
+        let attempt = Attempt { number, runner: ctx.id(), node: here };
+        let prepared = process::prepare(&spec, ctx.devices()).await?;
+        let id = spec.token.job_id();
+        let runner = ctx.me();
+        Jobs::of(&node)?.spawn(async move {
+            let mut reserver = runner.clone();
+            let run = async {
+                // A runner ends with the holder that has placed it, and the next holder places another one.
+                let locked = tokio::select! {
+                    locked = roles.lock(&id) => locked,
+                    () = until_down(&runner) => return,
+                };
+                match locked {
+                    Ok(Some(role)) => run_attempt(node.clone(), &role, attempt, prepared).await,
+                    Ok(None) => {}
+                    Err(error) => tracing::warn!(job = id, %error, "cannot start a job"),
+                }
             };
-            match locked {
-                Ok(Some(role)) => run_attempt(node, &role, attempt, prepared).await,
-                Ok(None) => {}
-                Err(error) => tracing::warn!(job = id, %error, "cannot start a job"),
+            tokio::select! {
+                () = run => {}
+                () = keep_reserved(&node, &spec.demand, &mut reserver) => {}
             }
-        };
-        launch(ctx, &spec, number, run).await.map(|()| Self)
+            reserver.stop();
+        });
+        Ok(Self)
     }
 
     async fn handle(&mut self, _: NoMessage, _: &mut Context<Self>) -> Result<(), Fault> {
@@ -69,29 +82,8 @@ impl Actor for Reservation {
     }
 }
 
-/// Prepares the files of an attempt, and then calls `run` in a task that keeps the demand reserved.
-pub(super) async fn launch<A: Actor<Msg = NoMessage>, F: Future<Output = ()> + Send>(
-    ctx: &mut Context<A>,
-    spec: &JobSpec,
-    number: u32,
-    run: impl FnOnce(Attempt, Prepared) -> F + Send + 'static,
-) -> Result<(), Fault> {
-    let (node, mut reserver, demand) = (Node::of(ctx)?, ctx.me(), spec.demand.clone());
-    let here = node.id().ok_or_else(|| Fault::new("the node is not part of a cluster"))?;
-    let attempt = Attempt { number, runner: ctx.id(), node: here };
-    let prepared = process::prepare(spec, ctx.devices()).await?;
-    Jobs::of(&node)?.spawn(async move {
-        tokio::select! {
-            () = run(attempt, prepared) => {}
-            () = keep_reserved(&node, &demand, &mut reserver) => {}
-        }
-        reserver.stop();
-    });
-    Ok(())
-}
-
 /// Returns the update that says how an attempt has ended.
-pub(super) fn update_for(attempt: Attempt, ended: Result<u8, Failure>) -> Update {
+fn update_for(attempt: Attempt, ended: Result<u8, Failure>) -> Update {
     match ended {
         Ok(status) => Update::Exited(attempt, Ok(status)),
         Err(Failure::Other(fault)) => Update::Exited(attempt, Err(fault.to_string())),

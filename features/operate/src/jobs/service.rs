@@ -62,10 +62,6 @@ impl Jobs {
                 "{JOBS_MAX} jobs are unfinished: wait, or cancel some"
             )));
         }
-        // Each of the replicas would run the job.
-        if !spec.replicas.is_empty() {
-            return Err(Fault::new("the cluster still has a node of Mobula 0.4.0: upgrade it"));
-        }
         let role = roles_of(node)?.found(&spec.token.job_id(), Job::new(spec)).await?;
         if let Err(error) = role.replicated().await {
             role.change(|job| job.apply(Update::Finished(Err(error.to_string()))))?;
@@ -153,7 +149,6 @@ impl Extension for Jobs {
                 reply.send(self.read(&id, after));
             }
             JobMsg::Cancel(id, reply) => self.cancel(&id, reply),
-            JobMsg::Update(.., reply) => reply.send(false),
         }
     }
 

@@ -30,17 +30,13 @@ pub(super) fn tables(node: &Node, departures: Vec<Departure>) -> Vec<StatusTable
 pub(super) fn report(node: &Node, departures: Vec<Departure>) {
     let longest = missing(node, departures).last().map(|departure| since(departure.unix_us));
     Gauge::of("mobula_members_missing_seconds", &[]).set(longest.unwrap_or_default().as_secs_f64());
-    // A node of the previous release may run the actor, and does not say so.
-    let is_unknown =
-        node.members().iter().any(|it| extension::is_of_previous_release(node, it.node));
     let running = running(node);
     // Every node has the metrics of the alerts, so that a missing one means a fault of the monitoring.
     if running.is_empty() {
         Gauge::of("mobula_declared_actor_running", &[]).set(0.0);
     }
     for (name, count) in running {
-        let count = if is_unknown && count == 0 { f64::NAN } else { count as f64 };
-        Gauge::of("mobula_declared_actor_running", &[("actor", name.as_str())]).set(count);
+        Gauge::of("mobula_declared_actor_running", &[("actor", name.as_str())]).set(count as f64);
     }
 }
 

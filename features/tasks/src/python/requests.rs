@@ -95,14 +95,11 @@ pub(super) fn status(node: &Node, owner: &Owner) -> Loaded {
         })
     };
     let members = node.members();
-    let is_previous = |member: &Member| extension::is_of_previous_release(node, member.node);
-    let has_previous_release = members.iter().any(is_previous);
     let status = json!({
         "node": node.id().map(|id| id.to_string()),
         "nodes": Vec::from_iter(members.into_iter().filter(runs_python).map(describe)),
         "tasks": owner.stats.status(),
         "store": owner.store.usage(),
-        "has_previous_release": has_previous_release,
     });
     Loaded::new(status.to_string())
 }

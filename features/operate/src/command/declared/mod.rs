@@ -52,7 +52,7 @@ pub(super) struct Declaration {
     is_proven: Arc<AtomicBool>,
 }
 
-/// What tells one version of a declaration from another. The version is the hash of its JSON, as in 0.5.0.
+/// What tells one version of a declaration from another. The version is the hash of its JSON, so that must not change.
 #[derive(Serialize)]
 struct Fingerprint {
     /// The flags that are not among the other fields.

@@ -18,7 +18,7 @@ use mobula_actors::demand::Demand;
 use mobula_actors::id::{Epoch, NodeId};
 use mobula_actors::{ActorRef, CallError, DEADLINE_MAX, Fault, Reply, SpawnBoxed, Why, protocol};
 use mobula_net::Verb;
-use mobula_node::extension::{could_hold, is_of_previous_release};
+use mobula_node::extension::could_hold;
 use mobula_node::limits::TREE_REQUEST_TIMEOUT;
 use mobula_node::{ClusterTreeError, Extension, Node, WeakNode};
 use mobula_resources::store::ObjectRef;
@@ -171,25 +171,19 @@ pub(crate) async fn exists(owner: &Owner, name: &str) -> bool {
     !matches!(tree_named(&node, name).status().await, Err(ClusterTreeError::NotFound(_)))
 }
 
-/// Declares the demand of a declared actor that runs. Returns false, and declares nothing, while its supervisor is on
-/// a node of the previous release, which does not tell the spec.
+/// Declares the demand of a declared actor that runs.
 pub(crate) async fn declare_demand(
     node: &Node,
     name: &str,
     demand: &Demand,
-) -> Result<bool, Fault> {
+) -> Result<(), Fault> {
     if !could_hold(node, demand) {
         let needs = describe(demand);
         return Err(Fault::new(format!(
             "no node has the labels and the size for the actor {name}: it needs {needs}"
         )));
     }
-    let tree = tree_named(node, name);
-    if is_of_previous_release(node, tree.status().await?.root) {
-        return Ok(false);
-    }
-    tree.declare_demand(demand).await?;
-    Ok(true)
+    Ok(tree_named(node, name).declare_demand(demand).await?)
 }
 
 /// Returns the pickled handle of the detached actor or supervisor with this name.

@@ -57,7 +57,7 @@ const EXPIRY: &str = "expiry";
 /// How long a key without an instance stays to return the calls behind a call that has lacked an input.
 const BROKEN_LINE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a key in memory refuses a call. Routers compare this text, so only callers of release 0.5.0 see it.
+/// Why a key in memory refuses a call. Routers compare this text, so it must not change, and no caller sees it.
 const HAS_SWITCHED: &str =
     "its keys have moved into the journal: upgrade this program, and give the class `journal=True`";
 

@@ -92,13 +92,12 @@ impl Client {
         Ok(())
     }
 
-    /// Declares the demand of a plan for the running actor with the name in the data. Answers with an empty value if
-    /// its supervisor cannot take one.
+    /// Declares the demand of a plan for the running actor with the name in the data.
     pub(super) fn declare_demand(&mut self, frame: &Frame, plan: u64) -> Result<(), TaskError> {
         let (node, name, plan) = (self.node()?, name_in(frame)?, self.plan(plan)?);
         self.reply(frame.id, async move {
-            let declared = detached::declare_demand(&node, &name, &plan.class.demand).await;
-            Ok(Loaded::new(if declared.map_err(refused)? { name } else { String::new() }))
+            detached::declare_demand(&node, &name, &plan.class.demand).await.map_err(refused)?;
+            Ok(Loaded::new(name))
         });
         Ok(())
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::InMemory;
 use crate::protocol::{Assignment, JobMsg};
 
-/// The part of [`super::KeyMsg`] that release 0.5.0 has. No host of that release gets the rest.
+/// The part of [`super::KeyMsg`] that hosts of the previous release describe.
 #[derive(Debug, Serialize, Deserialize)]
 enum SharedKeyMsg {
     Call(ActorRef<JobMsg>, Assignment),

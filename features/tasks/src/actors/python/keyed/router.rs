@@ -35,7 +35,7 @@ struct Router {
     refusal: Arc<OnceLock<(String, BrokenLines)>>,
 }
 
-/// What may follow the key of a call as JSON, after a zero byte. Release 0.5.0 refuses such a key.
+/// What may follow the key of a call as JSON, after a zero byte.
 #[derive(Default, Deserialize)]
 struct CallOptions {
     /// The name of a class with the option `journal`.
@@ -89,10 +89,6 @@ impl Router {
         let prepared = async {
             let (key, CallOptions { journal, once }) = take_options(&mut inputs).await?;
             self.choose_kind(node, id, journal).await?;
-            if once.is_some() && !self.has_switched && switch::has_old_host(node) {
-                let why = "`call_once` needs all nodes to have this release: finish the upgrade";
-                return Err(TaskError::rejected(&key, why));
-            }
             let once = once.map(|(id, call)| IdempotencyKey::from(id).identify(call.as_bytes()));
             let once = once.transpose().map_err(TaskError::Encoding)?;
             Ok((key, once, self.owner.fit_for_others(inputs).await?))

@@ -8,7 +8,7 @@
 //! - **PJ-1** The register has a switch before any host acts on it. A host that starts reads the register and asks
 //!   the other hosts before it serves a key in memory. It does without a database that was away when it started.
 //! - **PJ-2** A host that knows of a switch runs no call of that class in memory, and no call reaches the journal
-//!   until all hosts know. A host of release 0.5.0 cannot be told, so it prevents the switch.
+//!   until all hosts know.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -106,16 +106,11 @@ pub(super) async fn begin(node: &Node, class: &str) -> Result<(), String> {
 /// Returns the classes that have switched, without a database.
 pub(super) async fn list(node: &Node) -> Result<Classes, Fault> {
     let hosts = hosts::<InMemory>(node);
-    let is_current = |host: &&NodeId| !extension::is_of_previous_release(node, **host);
-    let host = || service_on(node, *hosts.view().hosts.iter().find(is_current)?);
+    let host = || service_on(node, *hosts.view().hosts.first()?);
     let request = |reply| ActorServiceMsg::Switch(SwitchRequest::List(reply));
-    let has_hosts = || !hosts.view().hosts.is_empty();
-    while holds_soon(&hosts, has_hosts).await {
-        match ask(host, request).await? {
-            Some(classes) => return Ok(classes),
-            // All hosts have release 0.5.0.
-            None if has_hosts() => return Ok(Classes::default()),
-            None => {}
+    while holds_soon(&hosts, || host().is_some()).await {
+        if let Some(classes) = ask(host, request).await? {
+            return Ok(classes);
         }
     }
     Err(Fault::new("no lasting node runs Python actors: start one with `mobula node`"))
@@ -133,11 +128,6 @@ pub(super) async fn class_of(node: &Node, key: &str) -> Result<Option<String>, F
         Box::pin(switches.informed(node)).await;
     }
     Ok(switches.classes.borrow().of(key).map(|(class, _)| class.to_owned()))
-}
-
-pub(super) fn has_old_host(node: &Node) -> bool {
-    let view = hosts::<InMemory>(node).view();
-    view.hosts.iter().any(|host| extension::is_of_previous_release(node, *host))
 }
 
 pub(super) fn hosts<A: Kind>(node: &Node) -> Arc<Directory> {
@@ -259,7 +249,6 @@ impl Switches {
             let (view, has_classes) = (hosts.view(), !classes.borrow_and_update().0.is_empty());
             if has_classes || !self.has_asked_others.initialized() {
                 let exchanges = view.hosts.iter().map(|host| self.exchange(&node, *host));
-                // A host of release 0.5.0 refuses, and knows of no switch.
                 join_all(exchanges).await;
             }
             drop(node);
@@ -315,7 +304,7 @@ impl Switches {
         };
         let has_moved = self.known().0.get(class).copied();
         if has_moved.is_none() {
-            // This finds a host of release 0.5.0 while nothing has changed.
+            // This finds a host that refuses while nothing has changed.
             tell_all().await?;
             self.record(node, class, false).await?;
         }
@@ -334,18 +323,10 @@ impl Switches {
 
     /// Returns once the host has answered or has gone.
     async fn exchange(&self, node: &Node, host: NodeId) -> Result<(), Fault> {
-        let is_old = || extension::is_of_previous_release(node, host);
         let is_host = || hosts::<InMemory>(node).view().hosts.contains(&host);
-        let receiver = || service_on(node, host).filter(|_| is_host() && !is_old());
+        let receiver = || service_on(node, host).filter(|_| is_host());
         let request = |reply| ActorServiceMsg::Switch(SwitchRequest::Exchange(self.known(), reply));
-        let answer = ask(receiver, request).await;
-        if is_old() {
-            return Err(Fault::new(format!(
-                "its keys cannot switch to the journal while node {} runs the previous release: finish the upgrade",
-                node.name_of(host)
-            )));
-        }
-        self.learn(answer?.unwrap_or_default());
+        self.learn(ask(receiver, request).await?.unwrap_or_default());
         Ok(())
     }
 
