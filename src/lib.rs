@@ -183,8 +183,6 @@ pub mod cluster {
         MemberChange, MemberChanges, NodeBuilder, NodeError, Observer, OnFenced, Reservation,
         ReservationSpec, ReservationStatus, RetireError, Singleton, Standing,
     };
-    #[doc(hidden)]
-    pub use mobula_node::{Service, ServiceStatus};
 }
 
 /// All that a part of a node is built with, whether it is yours or one of Mobula's features.

@@ -166,7 +166,7 @@ async fn run(
     let clock = Instant::now();
     async {
         source.send(order(n)).await.map_err(|_| "the source takes no orders")?;
-        source.call(Msg::Get).within(Duration::from_secs(600)).await?;
+        source.call(Msg::Get).timeout(Duration::from_secs(600)).await?;
         Ok::<_, Box<dyn Error + Send + Sync>>(())
     }
     .instrument(span)

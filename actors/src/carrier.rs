@@ -222,14 +222,6 @@ impl fmt::Debug for Forwarded {
     }
 }
 
-/// The old name of [`InboundMessage`].
-#[deprecated(note = "renamed to `InboundMessage`")]
-pub type Inbox<'a> = InboundMessage<'a>;
-
-/// The old name of [`ExportedActor`].
-#[doc(hidden)]
-pub use self::ExportedActor as Inbound;
-
 /// An actor that is reachable from other nodes: an entry of the export table.
 pub trait ExportedActor: Send + Sync + 'static {
     /// Decodes and enqueues a message. The mailbox may exceed its capacity by `extra` messages.

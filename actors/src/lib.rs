@@ -85,9 +85,6 @@ pub use group::{
     Balance, ByKey, CallAll, Group, GroupBroadcast, GroupCarrier, GroupChange, GroupError,
     GroupReplica, LeastLoaded, Members, RoundRobin, SendAll,
 };
-/// The old names of these.
-#[doc(hidden)]
-pub use group::{GroupCarrier as Herald, GroupReplica as Replica};
 pub use mailbox::wakes::together;
 pub use messages::call::Call;
 pub use messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX};
@@ -112,10 +109,6 @@ pub use runtime::watchdog::Stuck;
 pub use settings::{OnPartition, OnRestart, Restart, Run, Settings, Shutdown};
 pub use spec::{Again, Once, Spec};
 pub use wire::{Payload, Protocol, Wire};
-
-/// The old name of [`GroupBroadcast`].
-#[deprecated(note = "renamed to `GroupBroadcast`")]
-pub type Spread = GroupBroadcast;
 
 /// The limits and defaults of this crate.
 pub mod limits {

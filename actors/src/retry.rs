@@ -35,16 +35,9 @@ pub struct Retry {
 
 impl Retry {
     /// Allows this many further calls after the first one.
-    #[doc(alias = "attempts")]
     pub const fn retries(retries: u32) -> Self {
-        Self::attempts(retries.saturating_add(1))
-    }
-
-    /// Allows `attempts` calls in total. At least one is made.
-    #[doc(hidden)]
-    pub const fn attempts(attempts: u32) -> Self {
         Self {
-            attempts,
+            attempts: retries.saturating_add(1),
             pause_min: Duration::from_millis(50),
             pause_max: Duration::from_secs(2),
             is_idempotent: false,

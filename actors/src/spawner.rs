@@ -117,10 +117,6 @@ pub trait Watch: Send + Sync + 'static {
         None
     }
 
-    /// Is no longer called.
-    #[doc(hidden)]
-    fn timer_is_set(&self) {}
-
     /// Whether a run that has asked to end with `exit` while it started has failed to start.
     #[doc(hidden)]
     fn fails_start(&self, _exit: &Exit) -> bool {

@@ -98,17 +98,10 @@ impl<A: Actor, R> Spec<A, R> {
     }
 
     /// Sets the time limit for the start (default 30 s).
-    #[doc(alias = "start_within")]
     #[must_use]
     pub fn start_timeout(mut self, timeout: Duration) -> Self {
         self.settings.start_timeout = timeout;
         self
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn start_within(self, timeout: Duration) -> Self {
-        self.start_timeout(timeout)
     }
 
     /// Runs the actor on a dedicated operating-system thread.
@@ -259,17 +252,10 @@ impl<A: Actor, R> Spec<A, R> {
 
     /// Sets how long to search for a node with capacity (default 5 s). A demand that no node could
     /// ever satisfy fails immediately.
-    #[doc(alias = "placed_within")]
     #[must_use]
     pub fn placement_timeout(mut self, timeout: Duration) -> Self {
         self.settings.placed_within = Some(timeout);
         self
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn placed_within(self, timeout: Duration) -> Self {
-        self.placement_timeout(timeout)
     }
 
     /// Keeps the place that was set, or allows any node if none was.

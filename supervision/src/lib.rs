@@ -72,10 +72,6 @@ pub use strategy::{AutoShutdown, ChildState, Strategy};
 pub use supervisor::Supervisor;
 pub use tree::{Tree, resume, supervise};
 
-/// The old name of [`PreviousChild`].
-#[deprecated(note = "renamed to `PreviousChild`")]
-pub type Former = PreviousChild;
-
 /// The limits and defaults of this crate.
 pub mod limits {
     pub use crate::backoff::{BACKOFF_MAX_DEFAULT, BACKOFF_MIN_DEFAULT, JITTER, RESET_AFTER};

@@ -125,16 +125,9 @@ impl Tree {
     /// }
     /// # }
     /// ```
-    #[doc(alias = "replicas")]
     #[must_use]
     pub fn copies(&self) -> usize {
         self.directory.replicas().unwrap_or(1)
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn replicas(&self) -> usize {
-        self.copies()
     }
 
     /// Returns the number of replicas for the root of a tree that can outlive its node.

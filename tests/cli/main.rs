@@ -160,7 +160,7 @@ fn every_help_explains_the_model() {
 }
 
 #[test]
-fn limits_take_cores_and_gpus_as_other_commands_do_or_thousandths_as_before() {
+fn limits_take_cores_and_gpus_in_fractions() {
     let folder = Folder::new("limits");
     folder.ok("keygen --cluster cluster.key");
     let peer = folder.ok("keygen a.key");
@@ -169,7 +169,7 @@ fn limits_take_cores_and_gpus_as_other_commands_do_or_thousandths_as_before() {
             folder.ok(&format!("admit {peer} --key cluster.key --days 7 {limits} --out a.cert"));
         said.split_once("may ask").unwrap().1.to_owned()
     };
-    assert_eq!(rights("--cpus 1.5 --gpus 0.3"), rights("--cpu-milli 1500 --gpu-milli 300"));
+    assert_ne!(rights("--gpus 0.3"), rights("--gpus 1"));
     assert_ne!(rights("--cpus 1.5"), rights("--cpus 2"));
 }
 
@@ -230,7 +230,7 @@ impl Actor for Unhosted {
 
 fn node(folder: &Folder, name: &str, seed: Option<&Node>) -> NodeBuilder {
     Node::builder()
-        .identity(folder.file(&format!("{name}.key")))
+        .key_file(folder.file(&format!("{name}.key")))
         .certificate(folder.file(&format!("{name}.cert")))
         .revocations(folder.file("revoked"))
         .listen("/ip4/127.0.0.1/tcp/0")
@@ -290,7 +290,7 @@ async fn a_cluster_is_looked_at_with_a_key_that_may_do_nothing_else() {
     let tree = a.supervise(Supervisor::spec(Strategy::OneForOne)).await.unwrap();
     let line = |verb: &str, name: &str, more: &str| {
         let at = &a.addresses()[0];
-        format!("{verb} {at} --key {name}.key --certificate {name}.cert {more}")
+        format!("{verb} --address {at} --key {name}.key --certificate {name}.cert {more}")
     };
     let json = |text: String| serde_json::from_str::<serde_json::Value>(&text).unwrap();
 
@@ -304,7 +304,6 @@ async fn a_cluster_is_looked_at_with_a_key_that_may_do_nothing_else() {
     }
     let text = folder.ok(&line("status", "eyes", ""));
     assert!(text.contains("labels zone=a") && text.contains("2 nodes, as"), "{text}");
-    assert!(folder.ok(&line("status --address", "eyes", "")).contains("2 nodes, as"));
     let trees = json(folder.ok(&line("tree", "eyes", "--json")));
     let lines: Vec<_> = trees["nodes"]
         .as_array()
@@ -344,7 +343,7 @@ async fn a_cluster_is_looked_at_with_a_key_that_may_do_nothing_else() {
     let missing = folder.fails(&line("status", "nobody", ""));
     assert!(missing.contains("mobula keygen"), "{missing}");
     let nowhere = "/ip4/127.0.0.1/udp/7000";
-    let bad = folder.fails(&format!("tree {nowhere} --key eyes.key --certificate eyes.cert"));
+    let bad = folder.fails(&format!("tree --address {nowhere} --key eyes.key --certificate eyes.cert"));
     assert!(bad.contains("/p2p/KEY"), "{bad}");
     assert_eq!((a.members().len(), b.members().len()), (2, 2));
     tree.stop(PATIENCE).await;
@@ -356,7 +355,7 @@ async fn a_key_that_others_can_read_starts_no_node() {
     folder.ok("keygen a.key");
     let open = std::os::unix::fs::PermissionsExt::from_mode(0o640);
     std::fs::set_permissions(folder.file("a.key"), open).unwrap();
-    let refused = Node::builder().identity(folder.file("a.key")).start().await.unwrap_err();
+    let refused = Node::builder().key_file(folder.file("a.key")).start().await.unwrap_err();
     let mobula::node::NodeError::Identity(IdentityError::Shared { mode }) = refused else {
         panic!("{refused}");
     };

@@ -35,7 +35,7 @@ fn child(make: Make) -> Spec<Puppet> {
 async fn place_of(child: &ActorRef<Msg>, not: Option<u32>) -> (u32, Epoch) {
     let asked = async {
         loop {
-            match child.call(Msg::Where).within(Duration::from_secs(1)).await {
+            match child.call(Msg::Where).timeout(Duration::from_secs(1)).await {
                 Ok(place) if Some(place.0) != not => return place,
                 _ => tokio::task::yield_now().await,
             }
@@ -60,7 +60,7 @@ async fn a_child_of_a_stopped_process_goes_on_elsewhere_and_its_old_run_is_over_
     stopped.thaw();
     let _woken = stopped.fenced().await;
     for _ in 0..100 {
-        assert_eq!(moving.call(Msg::Where).within(PATIENCE).await, Ok((second, epoch)));
+        assert_eq!(moving.call(Msg::Where).timeout(PATIENCE).await, Ok((second, epoch)));
     }
 }
 
@@ -109,7 +109,7 @@ async fn a_start_whose_process_is_killed_is_made_again_on_another_one() {
     let mut known = first;
     for _ in 0..2 {
         take(&mut processes, known).kill();
-        let starting = gate.call(|pid| GateMsg::Starting { known, pid }).within(PATIENCE);
+        let starting = gate.call(|pid| GateMsg::Starting { known, pid }).timeout(PATIENCE);
         known = starting.await.unwrap();
     }
     gate.send(GateMsg::Open).await.unwrap();
@@ -157,6 +157,6 @@ async fn nothing_is_placed_on_a_process_that_was_killed_four_times() {
     all_see(nodes, 3).await;
     for _ in 0..20 {
         let actor = home.spawn(child(Make::Plain)).await.unwrap();
-        assert_eq!(actor.call(Msg::Where).within(PATIENCE).await.unwrap().0, steady.pid());
+        assert_eq!(actor.call(Msg::Where).timeout(PATIENCE).await.unwrap().0, steady.pid());
     }
 }

@@ -23,7 +23,7 @@ pub fn end<M: Send + 'static>(actor: &ActorRef<M>) -> impl Future<Output = Exit>
 #[tokio::test(flavor = "multi_thread")]
 async fn every_way_to_die_is_an_exit_and_the_node_stays_up() {
     let node = Node::local();
-    let strict = || hands().hung_after(Duration::ZERO).message_within(Duration::from_millis(500));
+    let strict = || hands().hung_after(Duration::ZERO).message_timeout(Duration::from_millis(500));
     let small = Demand::default().memory(256 << 20);
     let ways = [
         (Deed::Fail, Exit::Failed(Fault::new("as told"))),
@@ -40,7 +40,7 @@ async fn every_way_to_die_is_an_exit_and_the_node_stays_up() {
             let hand = node.spawn(spec).await.unwrap();
             let ended = end(&hand);
             // What waits for an answer hears that it may have run.
-            let never = hand.call(HandMsg::Never).within(PATIENCE);
+            let never = hand.call(HandMsg::Never).timeout(PATIENCE);
             let (ended, never, ()) = tokio::join!(ended, never, async {
                 hand.cast(HandMsg::Do(deed)).unwrap();
             });
@@ -93,12 +93,12 @@ async fn programs_that_do_not_speak_the_wire_are_refused_with_a_reason() {
         (says(&(hello(1, 1) + &empty(11))), "cannot decode a frame of kind 11"),
     ];
     for (program, said) in cases {
-        let start = node.spawn(program.spec::<HandMsg, _>(1_i64).start_within(PATIENCE)).await;
+        let start = node.spawn(program.spec::<HandMsg, _>(1_i64).start_timeout(PATIENCE)).await;
         let error = start.unwrap_err().to_string();
         assert!(error.contains(said), "{said:?}: {error}");
     }
     let silent = Program::new("sleep").arg("60").spec::<HandMsg, _>(1_i64);
-    let late = node.spawn(silent.start_within(Duration::from_millis(50))).await;
+    let late = node.spawn(silent.start_timeout(Duration::from_millis(50))).await;
     assert_eq!(late.unwrap_err(), SpawnError::Deadline { timeout_ms: 50 });
     let faulty = node.spawn(Hand::spec(i64::MIN).process_of(hands())).await;
     assert!(faulty.unwrap_err().to_string().ends_with("not today"));

@@ -30,7 +30,7 @@ async fn a_call_to_a_killed_process_is_unknown_if_it_had_left_and_rejected_if_no
     let in_flight = tokio::spawn({
         let there = there.clone();
         async move {
-            let call = there.call(Msg::Keep).within(NEVER);
+            let call = there.call(Msg::Keep).timeout(NEVER);
             // The first poll sends it; then this task says so.
             let mut call = std::pin::pin!(call.into_future());
             let first = futures::FutureExt::now_or_never(&mut call);
@@ -41,11 +41,11 @@ async fn a_call_to_a_killed_process_is_unknown_if_it_had_left_and_rejected_if_no
     });
     begun.await.unwrap();
     // Order: when this is answered, the other is there.
-    there.call(Msg::Notes).within(PATIENCE).await.unwrap();
+    there.call(Msg::Notes).timeout(PATIENCE).await.unwrap();
     let killed = Instant::now();
     process.kill();
     assert_eq!(in_flight.await.unwrap(), Err(CallError::Unknown(Lost::Disconnected)));
-    let after = there.call(Msg::Notes).within(NEVER).await;
+    let after = there.call(Msg::Notes).timeout(NEVER).await;
     let refused = matches!(after, Err(CallError::Rejected(Why::NoRoute | Why::Stopped)));
     assert!(refused, "{after:?}");
     assert!(killed.elapsed() < AT_ONCE, "{:?}", killed.elapsed());
@@ -58,13 +58,13 @@ async fn of_calls_to_a_frozen_process_those_not_written_are_rejected_when_it_die
     let there = node.spawn(Puppet::spec(Make::Plain).on(process.id)).await.unwrap();
     // Widens the window of credit, so that the lane is what fills up.
     for number in 0..2_000 {
-        there.send(Msg::Note(number)).within(PATIENCE).await.unwrap();
+        there.send(Msg::Note(number)).timeout(PATIENCE).await.unwrap();
     }
-    there.call(Msg::Notes).within(PATIENCE).await.unwrap();
+    there.call(Msg::Notes).timeout(PATIENCE).await.unwrap();
     process.freeze();
     let payload = Payload(Bytes::from(vec![0; 512 << 10]));
     let calls =
-        (0..96).map(|_| there.call(|reply| Msg::Echo(payload.clone(), reply)).within(NEVER));
+        (0..96).map(|_| there.call(|reply| Msg::Echo(payload.clone(), reply)).timeout(NEVER));
     let mut calls = std::pin::pin!(join_all(calls.map(IntoFuture::into_future)));
     // All are under way: on the socket, in the lane, or waiting for it.
     assert!(futures::FutureExt::now_or_never(&mut calls).is_none());
@@ -98,13 +98,13 @@ async fn a_reply_from_a_third_node_outlives_the_second_and_not_the_third() {
     let ask = |handing: ActorRef<Msg>| {
         let to = on_third.clone();
         tokio::spawn(async move {
-            handing.call(|reply| Msg::HandOn(to.clone(), reply)).within(NEVER).await
+            handing.call(|reply| Msg::HandOn(to.clone(), reply)).timeout(NEVER).await
         })
     };
     let first = ask(on_second.clone());
     // It has been handed on, and this node knows: the second's frames come in order.
-    while on_second.call(Msg::Notes).within(PATIENCE).await.is_ok() {
-        on_third.call(|done| Msg::Answer(7, done)).within(PATIENCE).await.unwrap();
+    while on_second.call(Msg::Notes).timeout(PATIENCE).await.is_ok() {
+        on_third.call(|done| Msg::Answer(7, done)).timeout(PATIENCE).await.unwrap();
         if first.is_finished() {
             break;
         }
@@ -115,7 +115,7 @@ async fn a_reply_from_a_third_node_outlives_the_second_and_not_the_third() {
     wait_until_it_keeps(&on_second, &on_third).await;
     second.kill();
     assert!(node.until(PATIENCE, |all| gone(all, second.id)).await);
-    on_third.call(|done| Msg::Answer(8, done)).within(PATIENCE).await.unwrap();
+    on_third.call(|done| Msg::Answer(8, done)).timeout(PATIENCE).await.unwrap();
     assert_eq!(kept.await.unwrap(), Ok(8));
 
     // And the death of the third is the end of what it had to answer.
@@ -129,10 +129,10 @@ async fn a_reply_from_a_third_node_outlives_the_second_and_not_the_third() {
 }
 
 async fn wait_until_it_keeps(handing: &ActorRef<Msg>, keeping: &ActorRef<Msg>) {
-    let holds = async { while !keeping.call(Msg::Keeps).within(PATIENCE).await.unwrap() {} };
+    let holds = async { while !keeping.call(Msg::Keeps).timeout(PATIENCE).await.unwrap() {} };
     tokio::time::timeout(PATIENCE, holds).await.unwrap();
     // What the one who handed it on has to say about it comes before this.
-    handing.call(Msg::Notes).within(PATIENCE).await.unwrap();
+    handing.call(Msg::Notes).timeout(PATIENCE).await.unwrap();
 }
 
 fn gone(members: &[mobula::node::Member], node: NodeId) -> bool {
@@ -148,6 +148,6 @@ async fn a_dropped_node_is_noticed_at_once() {
     drop(nodes.pop());
     let dropped = Instant::now();
     assert!(nodes[0].until(PATIENCE, |all| gone(all, id)).await);
-    assert!(there.call(Msg::Notes).within(NEVER).await.is_err());
+    assert!(there.call(Msg::Notes).timeout(NEVER).await.is_err());
     assert!(dropped.elapsed() < AT_ONCE, "{:?}", dropped.elapsed());
 }

@@ -35,8 +35,8 @@ async fn a_gpu_is_preferred_while_it_has_room_and_needed_where_nothing_else_will
     .await;
     let number = async |demand: Demand| {
         let spec = Puppet::spec(Make::Plain).needs(demand).anywhere();
-        let actor = nodes[0].spawn(spec.placed_within(Duration::from_millis(200))).await?;
-        Ok::<_, SpawnError>(actor.call(Msg::Device).within(PATIENCE).await.unwrap())
+        let actor = nodes[0].spawn(spec.placement_timeout(Duration::from_millis(200))).await?;
+        Ok::<_, SpawnError>(actor.call(Msg::Device).timeout(PATIENCE).await.unwrap())
     };
     let prefers = || Demand::device(0.25).vram(30).prefer(DeviceKind::Cuda);
     assert_eq!(number(prefers()).await, Ok(Some(1)));
@@ -107,7 +107,7 @@ impl Actor for Summer {
 async fn a_poisoned_device_ends_its_process_and_a_new_one_goes_on() {
     let program = Program::this()
         .args(["--exact", "devices::is_an_owner_when_started_as_one", "--nocapture"])
-        .message_within(Duration::from_millis(500));
+        .message_timeout(Duration::from_millis(500));
     let needs = Demand::device(0.5).vram(64).memory(256 << 20);
     let summer = Summer::spec(false).needs(needs).process_of(program);
     let node = Node::local();
@@ -124,7 +124,7 @@ async fn a_poisoned_device_ends_its_process_and_a_new_one_goes_on() {
         let _ = summer.call(SumMsg::Get).await.unwrap_err();
         let exit = ended.await;
         assert!(exit.to_string().contains(told), "{exit}");
-        let (sum, next) = summer.call(SumMsg::Get).within(PATIENCE).await.unwrap();
+        let (sum, next) = summer.call(SumMsg::Get).timeout(PATIENCE).await.unwrap();
         assert_eq!(sum, 42.0);
         assert_ne!(first, next);
     }
@@ -151,26 +151,26 @@ async fn a_device_that_one_actor_loses_is_lost_for_all_in_its_process() {
     let mut former = 0;
     for round in 1..=3 {
         for summer in &summers {
-            summer.call(|reply| SumMsg::Add(1.0, reply)).within(PATIENCE).await.unwrap();
-            let (sum, shared) = summer.call(SumMsg::Get).within(PATIENCE).await.unwrap();
+            summer.call(|reply| SumMsg::Add(1.0, reply)).timeout(PATIENCE).await.unwrap();
+            let (sum, shared) = summer.call(SumMsg::Get).timeout(PATIENCE).await.unwrap();
             assert_eq!(sum, f64::from(round));
             assert_ne!(shared, former);
         }
-        let pids = summers.each_ref().map(|summer| summer.call(SumMsg::Get).within(PATIENCE));
+        let pids = summers.each_ref().map(|summer| summer.call(SumMsg::Get).timeout(PATIENCE));
         let pids = futures::future::join_all(pids.map(IntoFuture::into_future)).await;
         former = pids[0].as_ref().unwrap().1;
         assert!(pids.iter().all(|seen| seen.as_ref().unwrap().1 == former), "{pids:?}");
         let ends = summers.each_ref().map(end);
         summers[0].cast(SumMsg::Poison).unwrap();
         // The first to touch the device finds out.
-        let _ = summers[0].call(SumMsg::Get).within(PATIENCE).await.unwrap_err();
+        let _ = summers[0].call(SumMsg::Get).timeout(PATIENCE).await.unwrap_err();
         for exit in futures::future::join_all(ends).await {
             assert!(matches!(exit, Exit::DeviceLost(_)), "{exit}");
         }
     }
 
     // Also if it is found at the start of another one.
-    summers[0].call(SumMsg::Get).within(PATIENCE).await.unwrap();
+    summers[0].call(SumMsg::Get).timeout(PATIENCE).await.unwrap();
     let ended = end(&summers[0]);
     let late = Summer::spec(true).needs(Demand::device(0.25).vram(64)).process_of(program());
     let error = node.spawn(late).await.unwrap_err().to_string();

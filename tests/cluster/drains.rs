@@ -40,7 +40,7 @@ async fn place<'a>(tree: &Tree, nodes: &'a [Node]) -> (&'a Node, Epoch) {
 
 async fn note_all(child: &ActorRef<Msg>, numbers: std::ops::Range<u64>) {
     for number in numbers {
-        child.send(Msg::Note(number)).within(PATIENCE).await.unwrap();
+        child.send(Msg::Note(number)).timeout(PATIENCE).await.unwrap();
     }
 }
 
@@ -170,7 +170,7 @@ async fn calls_that_wait_for_an_actor_that_cannot_go_on_are_answered() {
     let child: ActorRef<Msg> = tree.child("child").unwrap();
     let (first, _) = place(&tree, &nodes).await;
     let gate = shut_in(&nodes[0], &child).await;
-    let ask = || tokio::spawn(child.call(Msg::Notes).within(PATIENCE).into_future());
+    let ask = || tokio::spawn(child.call(Msg::Notes).timeout(PATIENCE).into_future());
     let calls: Vec<_> = (0..20).map(|_| ask()).collect();
     cradle.kill();
     let open = async { gate.send(GateMsg::Open).await.unwrap() };

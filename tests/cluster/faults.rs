@@ -113,7 +113,7 @@ impl Load {
                 let cast = there.cast(Msg::Note(number)).is_ok();
                 let began = Instant::now();
                 let call = there.call(|reply| Msg::NoteAsk(CALLS + number, reply));
-                let outcome = call.within(CALL_DEADLINE).await;
+                let outcome = call.timeout(CALL_DEADLINE).await;
                 let late = began.elapsed().saturating_sub(CALL_DEADLINE);
                 told.send_modify(|ends| ends.count(cast, &outcome, late));
             }
@@ -147,7 +147,7 @@ impl Load {
     async fn noted(&self) -> Vec<u64> {
         let until = Instant::now() + CONVERGED;
         loop {
-            match self.to.call(Msg::Notes).within(PATIENCE).await {
+            match self.to.call(Msg::Notes).timeout(PATIENCE).await {
                 Err(CallError::Unknown(Lost::Disconnected)) if Instant::now() < until => {}
                 Err(why) => panic!("no answer within {CONVERGED:?} of the last reset: {why}"),
                 Ok(noted) => break noted,

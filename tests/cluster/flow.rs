@@ -20,7 +20,7 @@ async fn fifty_thousand_messages_of_one_sender_arrive_in_order() {
         if let Err(back) = target.cast(Msg::Note(number)) {
             assert!(matches!(back.why, Why::NoCredit | Why::Full), "{}", back.why);
             refused += 1;
-            target.send(back.message).within(PATIENCE).await.unwrap();
+            target.send(back.message).timeout(PATIENCE).await.unwrap();
         }
     }
     assert!(notes(&target).await.into_iter().eq(0..MESSAGES));
@@ -60,10 +60,10 @@ async fn large_and_small_messages_for_one_actor_stay_in_order_beside_calls_to_an
     let target = nodes[0].spawn(Sizes::spec(()).on(nodes[1].id().unwrap())).await.unwrap();
     let sizes = Vec::from_iter((0..300).map(|number| number + [300_000, 0, 9_000][number % 3]));
     for (number, size) in (0..).zip(&sizes) {
-        target.send(SizesMsg::Add(Payload(vec![0; *size].into()))).within(PATIENCE).await.unwrap();
-        other.send(Msg::Note(number)).within(PATIENCE).await.unwrap();
+        target.send(SizesMsg::Add(Payload(vec![0; *size].into()))).timeout(PATIENCE).await.unwrap();
+        other.send(Msg::Note(number)).timeout(PATIENCE).await.unwrap();
     }
-    assert_eq!(target.call(SizesMsg::All).within(PATIENCE).await.unwrap(), sizes);
+    assert_eq!(target.call(SizesMsg::All).timeout(PATIENCE).await.unwrap(), sizes);
     assert!(notes(&other).await.into_iter().eq(0..300));
 }
 
@@ -86,17 +86,17 @@ async fn a_slow_actor_holds_back_its_sender_and_nobody_else() {
     assert!(matches!(refused.message, Msg::Note(number) if number == next), "it came back changed");
     // One credit is with the message it handles.
     assert_eq!(next, u64::from(CREDIT_START) - 1);
-    let mut waiting = slow.send(refused.message).within(PATIENCE).into_future();
+    let mut waiting = slow.send(refused.message).timeout(PATIENCE).into_future();
     assert!((&mut waiting).now_or_never().is_none(), "it did not wait");
     for number in 0..1_000 {
-        quick.call(|reply| Msg::NoteAsk(number, reply)).within(PATIENCE).await.unwrap();
+        quick.call(|reply| Msg::NoteAsk(number, reply)).timeout(PATIENCE).await.unwrap();
     }
     assert!((&mut waiting).now_or_never().is_none(), "it did not wait");
 
     gate.cast(GateMsg::Open).unwrap();
     waiting.await.unwrap();
     for number in next + 1..5_000 {
-        slow.send(Msg::Note(number)).within(PATIENCE).await.unwrap();
+        slow.send(Msg::Note(number)).timeout(PATIENCE).await.unwrap();
     }
     assert!(notes(&slow).await.into_iter().eq(0..5_000));
 }
@@ -111,7 +111,7 @@ async fn sends_to_an_actor_that_ended_are_refused_and_never_stuck() {
     target.on_down(Box::new(move |down| drop(told.send(down))));
     tokio::time::timeout(PATIENCE, down).await.unwrap().unwrap();
     for _ in 0..2 * CREDIT_START {
-        let refused = target.call(Msg::Notes).within(PATIENCE).await.unwrap_err();
+        let refused = target.call(Msg::Notes).timeout(PATIENCE).await.unwrap_err();
         let refused = matches!(refused, CallError::Rejected(Why::Stopped | Why::NoRoute));
         assert!(refused);
     }
@@ -127,10 +127,10 @@ async fn a_send_that_is_dropped_while_it_waits_has_not_sent() {
     while slow.cast(Msg::Note(next)).is_ok() {
         next += 1;
     }
-    let mut given_up = slow.send(Msg::Note(u64::MAX)).within(PATIENCE).into_future();
+    let mut given_up = slow.send(Msg::Note(u64::MAX)).timeout(PATIENCE).into_future();
     assert!((&mut given_up).now_or_never().is_none());
     drop(given_up);
     gate.cast(GateMsg::Open).unwrap();
-    slow.send(Msg::Note(next)).within(PATIENCE).await.unwrap();
+    slow.send(Msg::Note(next)).timeout(PATIENCE).await.unwrap();
     assert!(notes(&slow).await.into_iter().eq(0..=next));
 }

@@ -49,7 +49,7 @@ async fn all_free(nodes: &[Node]) {
 /// Where members are: how many on each node that has any.
 async fn lie(nodes: &[Node], members: &[ActorRef<Msg>]) -> Vec<u64> {
     for member in members {
-        member.call(Msg::Notes).within(PATIENCE).await.unwrap();
+        member.call(Msg::Notes).timeout(PATIENCE).await.unwrap();
     }
     let all = members.len() as u64 * CORE;
     eventually("all are in the records", || used(nodes).iter().sum::<u64>() == all).await;
@@ -199,7 +199,7 @@ async fn a_gang_whose_node_dies_is_placed_again_as_a_whole() {
     let second = tokio::time::timeout(PATIENCE, gangs.recv()).await.unwrap().unwrap();
     assert_eq!(lie(&nodes, &second).await, [1, 1]);
     for lost in first {
-        lost.call(Msg::Notes).within(PATIENCE).await.unwrap_err();
+        lost.call(Msg::Notes).timeout(PATIENCE).await.unwrap_err();
     }
     tree.stop(PATIENCE).await;
 }

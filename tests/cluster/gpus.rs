@@ -204,7 +204,7 @@ mod on_each_gpu {
         for share in shares(|free| free) {
             for round in 0..6 {
                 let owner = node.spawn(Owner::spec(share)).await.unwrap();
-                assert_eq!(owner.call(Msg::Get).within(PATIENCE).await.unwrap().0, 7.0);
+                assert_eq!(owner.call(Msg::Get).timeout(PATIENCE).await.unwrap().0, 7.0);
                 let ended = end(&owner);
                 if round % 2 == 0 {
                     owner.kill()
@@ -227,8 +227,8 @@ mod on_each_gpu {
             let lender = node.spawn(spec()).await.unwrap();
             let user = node.spawn(spec()).await.unwrap();
             for x in [2.0_f32, 3.0] {
-                let lent = lender.call(|reply| Msg::Lend(x, reply)).within(PATIENCE).await.unwrap();
-                let square = user.call(|reply| Msg::Square(lent, reply)).within(PATIENCE).await;
+                let lent = lender.call(|reply| Msg::Lend(x, reply)).timeout(PATIENCE).await.unwrap();
+                let square = user.call(|reply| Msg::Square(lent, reply)).timeout(PATIENCE).await;
                 let (x2, x3) = (x * x, x * x * x);
                 assert_eq!(square, Ok(vec![x2 * x2 + x2, x3 + x, x3 + x, x2 + 1.0]));
             }
@@ -250,7 +250,7 @@ mod on_each_gpu {
         for share in shares {
             let spec = Owner::spec(share).needs(Demand::gpu(1.0).vram(1 << 20));
             let owner = nodes[0].spawn(spec.process_of(owners()).anywhere()).await.unwrap();
-            let (gpus, ordinal) = owner.call(Msg::Sees).within(PATIENCE).await.unwrap();
+            let (gpus, ordinal) = owner.call(Msg::Sees).timeout(PATIENCE).await.unwrap();
             assert_eq!((gpus.len(), ordinal), (1, Some(0)));
             seen.extend(gpus);
             alive.push(owner);
@@ -273,7 +273,7 @@ mod on_each_gpu {
             let owner = tree.child::<Msg>("owner").unwrap();
             let mut former = 0;
             for _ in 0..3 {
-                let (number, process) = owner.call(Msg::Get).within(PATIENCE).await.unwrap();
+                let (number, process) = owner.call(Msg::Get).timeout(PATIENCE).await.unwrap();
                 assert!(number == 7.0 && process != former);
                 former = process;
                 let ended = end(&owner);

@@ -64,16 +64,16 @@ async fn a_member_without_rights_is_told_what_it_lacks_and_serves_those_that_hav
     names(Verb::Find, poor.lookup::<Msg>("rich").await.unwrap_err());
     // The rich one starts, asks and ends there what it likes.
     let hosted = puppet(&rich, &poor).await;
-    hosted.call(|reply| Msg::NoteAsk(1, reply)).within(PATIENCE).await.unwrap();
+    hosted.call(|reply| Msg::NoteAsk(1, reply)).timeout(PATIENCE).await.unwrap();
     let beside = rich.spawn(Puppet::spec(Make::Plain)).await.unwrap();
     // What it has to answer it may; what it would ask in its turn it may not.
-    let asked = hosted.call(|reply| Msg::Ask(beside.clone(), reply)).within(PATIENCE).await;
+    let asked = hosted.call(|reply| Msg::Ask(beside.clone(), reply)).timeout(PATIENCE).await;
     let refused = asked.unwrap_err();
     names(Verb::Message, &refused);
     assert_eq!(notes(&hosted).await, [1]);
     let object = rich.put(vec![7; 100_000]).await.unwrap();
-    hosted.call(|done| Msg::Hold(vec![object], done)).within(PATIENCE).await.unwrap();
-    let read = hosted.call(Msg::Read).within(PATIENCE).await.unwrap();
+    hosted.call(|done| Msg::Hold(vec![object], done)).timeout(PATIENCE).await.unwrap();
+    let read = hosted.call(Msg::Read).timeout(PATIENCE).await.unwrap();
     names(Verb::Objects, read[0].as_ref().unwrap_err());
     for node in [&rich, &poor] {
         assert_eq!(node.counts().violations, 0, "to be refused is no offence");
@@ -86,7 +86,7 @@ async fn a_reference_alone_lets_nobody_send_watch_or_end() {
     let target = rich.spawn(Puppet::spec(Make::Plain)).await.unwrap();
     rich.register("target", &target).await.unwrap();
     let far: ActorRef<Msg> = poor.lookup("target").await.unwrap();
-    names(Verb::Message, far.call(Msg::Notes).within(PATIENCE).await.unwrap_err());
+    names(Verb::Message, far.call(Msg::Notes).timeout(PATIENCE).await.unwrap_err());
     // Casts vanish as if they were lost, and their credit comes back.
     for n in 0..200 {
         far.send(Msg::Note(n)).await.unwrap();
@@ -159,7 +159,7 @@ async fn a_list_on_one_node_throws_the_revoked_out_of_all_and_their_actors_go_on
     let fillers = [filler(others[0]).await.unwrap(), filler(others[1]).await.unwrap()];
     let tree = a.supervise(spec.child("child", child)).await.unwrap();
     let child: ActorRef<Msg> = tree.child("child").unwrap();
-    let (_, first) = child.call(Msg::Where).within(PATIENCE).await.unwrap();
+    let (_, first) = child.call(Msg::Where).timeout(PATIENCE).await.unwrap();
     fillers.iter().for_each(ActorRef::kill);
 
     let began = Instant::now();
@@ -179,7 +179,7 @@ async fn a_list_on_one_node_throws_the_revoked_out_of_all_and_their_actors_go_on
     eventually("who had no list has one", || second.exists()).await;
     let moved = async {
         loop {
-            let at = child.call(Msg::Where).within(Duration::from_secs(1)).await;
+            let at = child.call(Msg::Where).timeout(Duration::from_secs(1)).await;
             if at.is_ok_and(|(_, epoch)| epoch > first) {
                 return;
             }

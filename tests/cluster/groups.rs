@@ -89,10 +89,10 @@ async fn a_message_reaches_one_or_all_members_wherever_they_are() {
     let (groups, all) = full(&nodes).await;
     let one = groups[0].balance(RoundRobin);
     for n in 0..6 {
-        one.call(|reply| Msg::NoteAsk(n, reply)).within(PATIENCE).await.unwrap();
+        one.call(|reply| Msg::NoteAsk(n, reply)).timeout(PATIENCE).await.unwrap();
     }
     assert_eq!(groups[1].cast_all(|| Msg::Note(100)), []);
-    let answers = groups[2].call_all(Msg::Notes).within(PATIENCE).await;
+    let answers = groups[2].call_all(Msg::Notes).timeout(PATIENCE).await;
     assert_eq!(answers.len(), 3);
     for (id, answer) in answers {
         let answer = answer.unwrap();

@@ -72,7 +72,7 @@ fn tally(value: i64) -> Spec<TallyGuest> {
 }
 
 async fn get(counter: &ActorRef<CounterMsg>) -> Result<i64, CallError> {
-    counter.call(CounterMsg::Get).within(PATIENCE).await
+    counter.call(CounterMsg::Get).timeout(PATIENCE).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,12 +94,12 @@ async fn guests_and_actors_of_different_nodes_reach_each_other() {
     let native = nodes[0].spawn(Counter::spec(4)).await.unwrap();
     let asker = nodes[0].spawn(Counter::spec(5).on(there)).await.unwrap();
     let asks_guest = asker.call(|reply| CounterMsg::Ask(guest.clone(), reply));
-    assert_eq!(asks_guest.within(PATIENCE).await, Ok(3));
+    assert_eq!(asks_guest.timeout(PATIENCE).await, Ok(3));
     let asker = nodes[0].spawn(tally(6).on(there)).await.unwrap();
     let asks_native = asker.call(|reply| CounterMsg::Ask(native.clone(), reply));
-    assert_eq!(asks_native.within(PATIENCE).await, Ok(4));
+    assert_eq!(asks_native.timeout(PATIENCE).await, Ok(4));
     let asks_guest = asker.call(|reply| CounterMsg::Ask(guest.clone(), reply));
-    assert_eq!(asks_guest.within(PATIENCE).await, Ok(3));
+    assert_eq!(asks_guest.timeout(PATIENCE).await, Ok(3));
 }
 
 /// GU-2 of actors, across nodes.
@@ -118,7 +118,7 @@ async fn the_end_of_a_guest_on_another_node_is_told_as_what_it_was() {
     for (end, exit) in ends {
         let guest = nodes[0].spawn(tally(1).on(there)).await.unwrap();
         let mut downs = watch(&nodes[0], &guest, there).await;
-        let kept = guest.call(CounterMsg::Never).within(PATIENCE);
+        let kept = guest.call(CounterMsg::Never).timeout(PATIENCE);
         let ended = async {
             // In order: the call is there before it.
             get(&guest).await.unwrap();

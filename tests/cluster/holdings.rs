@@ -96,9 +96,9 @@ async fn objects_of_other_nodes_come_to_a_process_and_what_it_puts_outlives_it()
     let mut put = Vec::new();
     for size in [0, 10, 70_000, 5 * MIB + 3] {
         let object = nodes[1].put(pattern(size)).await.unwrap();
-        let read = holder.call(|reply| Msg::Read(object.clone(), reply)).within(PATIENCE).await;
+        let read = holder.call(|reply| Msg::Read(object.clone(), reply)).timeout(PATIENCE).await;
         assert_eq!(read, Ok(Ok(sum(&pattern(size)))));
-        let object = holder.call(|reply| Msg::Put(size + 1, reply)).within(PATIENCE).await;
+        let object = holder.call(|reply| Msg::Put(size + 1, reply)).timeout(PATIENCE).await;
         put.push((object.unwrap().unwrap(), size + 1));
     }
     let ended = end(&holder);
@@ -106,7 +106,7 @@ async fn objects_of_other_nodes_come_to_a_process_and_what_it_puts_outlives_it()
     assert_eq!(ended.await, Exit::Signalled(9));
     for (object, size) in &put {
         assert_eq!(object.id().owner, nodes[0].id().unwrap());
-        assert!(object.get().within(PATIENCE).await.unwrap() == pattern(*size), "{size} bytes");
+        assert!(object.get().timeout(PATIENCE).await.unwrap() == pattern(*size), "{size} bytes");
     }
     drop(put);
     eventually("nothing is left", || nodes.iter().all(|node| objects(node) == 0)).await;
@@ -123,12 +123,12 @@ async fn an_object_ends_when_its_process_lets_go_or_is_killed() {
             holder.cast(Msg::Hold(object.clone())).unwrap();
         }
         drop(object);
-        let pid = holder.call(Msg::Pid).within(PATIENCE).await.unwrap();
+        let pid = holder.call(Msg::Pid).timeout(PATIENCE).await.unwrap();
         assert_eq!(objects(&node), 1, "it is held there");
         pid
     };
     held().await;
-    let mut back = holder.call(Msg::Back).within(PATIENCE).await.unwrap();
+    let mut back = holder.call(Msg::Back).timeout(PATIENCE).await.unwrap();
     assert_eq!(back.pop().as_ref(), back.first());
     assert_eq!(back[0].get().await.unwrap(), pattern(MIB));
     drop(back);
@@ -144,10 +144,10 @@ async fn an_object_in_an_answer_that_comes_too_late_is_let_go() {
     let node = Node::local();
     let holder = node.spawn(Holder::spec(()).process_of(holders())).await.unwrap();
     for bytes in [10, MIB] {
-        let call = holder.call(|reply| Msg::Put(bytes, reply)).within(PATIENCE);
+        let call = holder.call(|reply| Msg::Put(bytes, reply)).timeout(PATIENCE);
         // Polled once: it is sent, and given up before its answer can be there.
         assert!(call.now_or_never().is_none());
-        holder.call(Msg::Pid).within(PATIENCE).await.unwrap();
+        holder.call(Msg::Pid).timeout(PATIENCE).await.unwrap();
         eventually("it is let go", || objects(&node) == 0).await;
     }
     node.stop().await;
@@ -158,9 +158,9 @@ async fn an_object_in_an_answer_that_comes_too_late_is_let_go() {
 async fn an_actor_that_a_process_has_lent_is_reached_until_it_ends() {
     let node = Node::local();
     let holder = node.spawn(Holder::spec(()).process_of(holders())).await.unwrap();
-    let other = holder.call(Msg::Another).within(PATIENCE).await.unwrap();
+    let other = holder.call(Msg::Another).timeout(PATIENCE).await.unwrap();
     let pid = holder.call(Msg::Pid).await.unwrap();
-    assert_eq!(other.call(Msg::Pid).within(PATIENCE).await, Ok(pid));
+    assert_eq!(other.call(Msg::Pid).timeout(PATIENCE).await, Ok(pid));
     let ended = end(&other);
     other.cast(Msg::End).unwrap();
     assert_eq!(ended.await, Exit::Normal);

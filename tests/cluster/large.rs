@@ -52,14 +52,14 @@ async fn messages_and_answers_reopen_a_connection_and_keep_their_order() {
     let nodes = large().await;
     let (here, there) = strangers(&nodes).await;
     let actor = puppet(here, there).await;
-    let waiting = tokio::spawn(actor.call(Msg::Keep).within(PATIENCE));
+    let waiting = tokio::spawn(actor.call(Msg::Keep).timeout(PATIENCE));
     for round in 0..5 {
         disconnected(here, there).await;
         actor.cast(Msg::Note(100 * round)).map_err(|refused| refused.why).unwrap();
         for number in 100 * round + 1..100 * (round + 1) {
             actor
                 .send(Msg::Note(number))
-                .within(PATIENCE)
+                .timeout(PATIENCE)
                 .await
                 .map_err(|refused| refused.why)
                 .unwrap();
@@ -70,7 +70,7 @@ async fn messages_and_answers_reopen_a_connection_and_keep_their_order() {
     let _name = here.register("keeper", &actor).await.unwrap();
     let local = there.lookup::<Msg>("keeper").await.unwrap();
     disconnected(here, there).await;
-    local.call(|done| Msg::Answer(7, done)).within(PATIENCE).await.unwrap();
+    local.call(|done| Msg::Answer(7, done)).timeout(PATIENCE).await.unwrap();
     assert_eq!(waiting.await.unwrap(), Ok(7));
 }
 
@@ -78,7 +78,7 @@ async fn messages_and_answers_reopen_a_connection_and_keep_their_order() {
 async fn placement_reaches_every_node_and_refuses_what_none_could_hold() {
     let nodes = large().await;
     let spawn = |demand| {
-        nodes[0].spawn(Puppet::spec(Make::Plain).needs(demand).anywhere().placed_within(PATIENCE))
+        nodes[0].spawn(Puppet::spec(Make::Plain).needs(demand).anywhere().placement_timeout(PATIENCE))
     };
     let mut actors = Vec::new();
     for number in 0..NODES {

@@ -43,7 +43,7 @@ async fn a_node_that_comes_back_with_its_key_is_a_new_life_and_hosts_again() {
     assert!(sees(&third, 3).await);
     for node in &nodes {
         let there = puppet(node, &third).await;
-        there.call(|reply| Msg::NoteAsk(1, reply)).within(PATIENCE).await.unwrap();
+        there.call(|reply| Msg::NoteAsk(1, reply)).timeout(PATIENCE).await.unwrap();
     }
 }
 

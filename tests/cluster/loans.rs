@@ -112,15 +112,15 @@ async fn nodes(count: usize) -> Vec<Node> {
 }
 
 async fn lend(owner: &ActorRef<Msg>, values: &[f32]) -> DeviceRef {
-    owner.call(|reply| Msg::Lend(values.to_vec(), reply)).within(PATIENCE).await.unwrap()
+    owner.call(|reply| Msg::Lend(values.to_vec(), reply)).timeout(PATIENCE).await.unwrap()
 }
 
 async fn hold(holder: &ActorRef<Msg>, handle: Option<&DeviceRef>) -> bool {
-    holder.call(|done| Msg::Hold(handle.cloned(), done)).within(PATIENCE).await.unwrap()
+    holder.call(|done| Msg::Hold(handle.cloned(), done)).timeout(PATIENCE).await.unwrap()
 }
 
 async fn used(owner: &ActorRef<Msg>) -> u64 {
-    owner.call(Msg::Used).within(PATIENCE).await.unwrap()
+    owner.call(Msg::Used).timeout(PATIENCE).await.unwrap()
 }
 
 /// Waits until nothing of an owner's device is in use.
@@ -174,8 +174,8 @@ async fn a_matrix_is_read_from_other_nodes_and_free_when_the_last_that_holds_it_
     drop(two);
     all_free(&owner).await;
 
-    holder.call(|done| Msg::Borrow(owner.clone(), done)).within(PATIENCE).await.unwrap();
-    assert_eq!(holder.call(Msg::Read).within(PATIENCE).await, Ok(vec![5.0, 6.0]));
+    holder.call(|done| Msg::Borrow(owner.clone(), done)).timeout(PATIENCE).await.unwrap();
+    assert_eq!(holder.call(Msg::Read).timeout(PATIENCE).await, Ok(vec![5.0, 6.0]));
     assert_eq!(used(&owner).await, 8);
     drop(nodes.pop());
     all_free(&owner).await;
@@ -272,7 +272,7 @@ async fn a_matrix_in_a_process_is_read_from_its_node_another_process_and_another
     let far = nodes[0].spawn(owner().on(nodes[1].id().unwrap())).await.unwrap();
     for holder in [&other, &far] {
         assert!(!hold(holder, Some(&two)).await);
-        assert_eq!(holder.call(Msg::Read).within(PATIENCE).await, Ok(values[..4].to_vec()));
+        assert_eq!(holder.call(Msg::Read).timeout(PATIENCE).await, Ok(values[..4].to_vec()));
     }
     drop((matrix, two));
     assert_eq!(used(&lender).await, 240_000, "both hold a part");
@@ -297,7 +297,7 @@ async fn a_matrix_is_used_where_it_lies() {
             hold(holder, Some(&matrix)).await;
             let is_near = holder == lender || holder == near;
             let expected = if is_near { Ok(vec![1.0, 2.0]) } else { Err(LoanError::Elsewhere) };
-            assert_eq!(holder.call(Msg::Near).within(PATIENCE).await, Ok(expected));
+            assert_eq!(holder.call(Msg::Near).timeout(PATIENCE).await, Ok(expected));
             hold(holder, None).await;
         }
         drop(matrix);

@@ -46,7 +46,7 @@ async fn given_to(node: &Node, tree: &Tree, round: u32) -> Vec<ActorRef<Msg>> {
         let child = tree.child::<Msg>(&number.to_string()).unwrap();
         node.register(&name, &child).await.unwrap();
         let found: ActorRef<Msg> = node.lookup(&name).await.unwrap();
-        given.push(found.call(Msg::Me).within(PATIENCE).await.unwrap());
+        given.push(found.call(Msg::Me).timeout(PATIENCE).await.unwrap());
     }
     given
 }
@@ -178,7 +178,7 @@ async fn a_node_that_dies_during_a_take_over_does_not_disturb_children_elsewhere
     assert!(sees(&seed, 4).await && sees(&second, 4).await);
     gate.send(GateMsg::Shut).await.unwrap();
     drop(root);
-    gate.call(|pid| GateMsg::Starting { known: 0, pid }).within(PATIENCE).await.unwrap();
+    gate.call(|pid| GateMsg::Starting { known: 0, pid }).timeout(PATIENCE).await.unwrap();
     let _last_host = node("shaky", Some(&seed)).await.unwrap();
     assert!(sees(&seed, 4).await && sees(&second, 4).await);
     drop(next_host);

@@ -77,7 +77,7 @@ async fn a_name_of_one_node_leads_to_an_actor_on_another_node() {
     let target = nodes[0].spawn(spec).await.unwrap();
     nodes[0].register_here("puppet", &target).unwrap();
     let found: ActorRef<Msg> = nodes[0].lookup_here("puppet").unwrap();
-    found.call(|reply| Msg::NoteAsk(1, reply)).within(PATIENCE).await.unwrap();
+    found.call(|reply| Msg::NoteAsk(1, reply)).timeout(PATIENCE).await.unwrap();
     assert!(nodes[1].lookup_here::<Msg>("puppet").is_err());
 }
 
@@ -91,7 +91,7 @@ async fn a_monitor_by_an_old_reference_watches_the_run_that_has_just_answered() 
     let tree = nodes[0].supervise(spec.child("child", child)).await.unwrap();
     let child: ActorRef<Msg> = tree.child("child").unwrap();
     for run in 1..=50 {
-        let (_, epoch) = child.call(Msg::Where).within(PATIENCE).await.unwrap();
+        let (_, epoch) = child.call(Msg::Where).timeout(PATIENCE).await.unwrap();
         assert_eq!(epoch, Epoch(run));
         let mut downs = watch(&child, 0);
         child.send(Msg::Panic).await.unwrap();
@@ -120,18 +120,18 @@ async fn a_bystander_watches_a_child_that_has_moved() {
     let child: ActorRef<Msg> = tree.child("child").unwrap();
     nodes[0].register("child", &child).await.unwrap();
     let old: ActorRef<Msg> = nodes[1].lookup("child").await.unwrap();
-    let (first, _) = old.call(Msg::Where).within(PATIENCE).await.unwrap();
+    let (first, _) = old.call(Msg::Where).timeout(PATIENCE).await.unwrap();
     let mut downs = watch(&old, 0);
     let host = hosts.iter_mut().find(|host| host.pid() == first).unwrap();
     let dead = host.id;
     host.kill();
     let (told, _) = down(&mut downs).await;
     assert_eq!((told.exit, told.restarting), (Exit::NodeDead(dead), true));
-    let (second, epoch) = child.call(Msg::Where).within(PATIENCE).await.unwrap();
+    let (second, epoch) = child.call(Msg::Where).timeout(PATIENCE).await.unwrap();
     assert!(second != first && epoch == Epoch(2));
     let mut downs = watch(&old, 0);
     // The bystander's monitor is set when its message, sent after, has been answered.
-    old.call(Msg::Where).within(PATIENCE).await.unwrap();
+    old.call(Msg::Where).timeout(PATIENCE).await.unwrap();
     old.kill();
     let (told, _) = down(&mut downs).await;
     assert_eq!((told.epoch, told.exit), (Epoch(2), Exit::Killed));

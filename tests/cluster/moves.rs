@@ -65,7 +65,7 @@ async fn ended(events: &mut UnboundedReceiver<Event>) -> Exit {
 }
 
 async fn place_of(child: &ActorRef<Msg>) -> (u32, Epoch) {
-    child.call(Msg::Where).within(PATIENCE).await.unwrap()
+    child.call(Msg::Where).timeout(PATIENCE).await.unwrap()
 }
 
 /// Asks through a puppet elsewhere until it hears what `child` has noted. What was on its way when
@@ -73,7 +73,7 @@ async fn place_of(child: &ActorRef<Msg>) -> (u32, Epoch) {
 async fn notes_by_way_of(relay: &ActorRef<Msg>, child: &ActorRef<Msg>) -> Vec<u64> {
     let asked = async {
         loop {
-            let ask = relay.call(|reply| Msg::Ask(child.clone(), reply)).within(PATIENCE).await;
+            let ask = relay.call(|reply| Msg::Ask(child.clone(), reply)).timeout(PATIENCE).await;
             match ask {
                 Ok(notes) => return notes,
                 Err(CallError::Unknown(Lost::Disconnected)) => {}
@@ -98,21 +98,21 @@ async fn a_child_whose_node_is_killed_goes_on_elsewhere_and_old_references_find_
     for number in [1, 2] {
         child.send(Msg::Note(number)).await.unwrap();
     }
-    child.call(Msg::Save).within(PATIENCE).await.unwrap();
+    child.call(Msg::Save).timeout(PATIENCE).await.unwrap();
     held(&child).await;
-    child.call(|reply| Msg::NoteAsk(3, reply)).within(PATIENCE).await.unwrap();
+    child.call(|reply| Msg::NoteAsk(3, reply)).timeout(PATIENCE).await.unwrap();
     assert_eq!(notes_by_way_of(&relay, &child).await, [1, 2, 3]);
 
     world.host(first).kill();
     assert!(matches!(ended(&mut events).await, Exit::NodeDead(_)));
     // It is nowhere just now: this waits until it is somewhere.
-    child.send(Msg::Note(4)).within(PATIENCE).await.unwrap();
+    child.send(Msg::Note(4)).timeout(PATIENCE).await.unwrap();
     assert_eq!(notes(&child).await, [1, 2, 4]);
     let (second, epoch) = place_of(&child).await;
     assert!(second != first && epoch > Epoch(1));
     assert_eq!(notes_by_way_of(&relay, &child).await, [1, 2, 4]);
     tree.stop(PATIENCE).await;
-    let gone = child.call(Msg::Notes).within(PATIENCE).await;
+    let gone = child.call(Msg::Notes).timeout(PATIENCE).await;
     assert!(matches!(gone, Err(CallError::Rejected(_))), "{gone:?}");
 }
 
@@ -141,7 +141,7 @@ async fn an_actor_has_its_own_name_again_after_a_restart_on_another_node() {
 
 /// Waits until the home holds a checkpoint.
 async fn held(child: &ActorRef<Msg>) {
-    let stored = async { while child.call(Msg::Stored).within(PATIENCE).await.unwrap() == 0 {} };
+    let stored = async { while child.call(Msg::Stored).timeout(PATIENCE).await.unwrap() == 0 {} };
     tokio::time::timeout(PATIENCE, stored).await.unwrap();
 }
 
@@ -176,9 +176,9 @@ async fn a_temporary_child_is_not_started_again_and_its_references_say_so() {
     let (first, _) = place_of(&child).await;
     world.host(first).kill();
     assert!(matches!(ended(&mut events).await, Exit::NodeDead(_)));
-    let gone = child.call(Msg::Notes).within(PATIENCE).await;
+    let gone = child.call(Msg::Notes).timeout(PATIENCE).await;
     assert!(matches!(gone, Err(CallError::Rejected(Why::Stopped | Why::NoRoute))), "{gone:?}");
-    let gone = relay.call(|reply| Msg::Ask(child.clone(), reply)).within(PATIENCE).await;
+    let gone = relay.call(|reply| Msg::Ask(child.clone(), reply)).timeout(PATIENCE).await;
     assert!(gone.is_err());
     // A monitor of it says at once that there is nothing.
     let (told, down) = tokio::sync::oneshot::channel();
@@ -202,7 +202,7 @@ async fn a_child_that_waits_for_its_next_run_is_not_taken_for_ended() {
     world.host(first).kill();
     assert!(matches!(ended(&mut events).await, Exit::NodeDead(_)));
     let (here, there) =
-        tokio::join!(child.call(Msg::Notes).within(PATIENCE), notes_by_way_of(&relay, &child));
+        tokio::join!(child.call(Msg::Notes).timeout(PATIENCE), notes_by_way_of(&relay, &child));
     assert_eq!((here, there), (Ok(Vec::new()), Vec::new()));
     let (second, epoch) = place_of(&child).await;
     assert!(second != first && epoch == Epoch(2));
@@ -218,7 +218,7 @@ async fn a_child_that_is_stopped_and_started_again_on_its_node_is_found_there() 
     let tree = nodes[0].supervise(spec).await.unwrap();
     for round in 0..50 {
         let child: ActorRef<Msg> = tree.child("child").unwrap();
-        child.call(|reply| Msg::NoteAsk(round, reply)).within(PATIENCE).await.unwrap();
+        child.call(|reply| Msg::NoteAsk(round, reply)).timeout(PATIENCE).await.unwrap();
         tree.terminate("child").await.unwrap();
         tree.restart("child").await.unwrap();
     }

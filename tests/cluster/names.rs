@@ -45,7 +45,7 @@ async fn a_name_leads_every_node_to_its_actor_and_is_given_once() {
     for (number, node) in nodes.iter().enumerate() {
         let found: ActorRef<Msg> = node.lookup("target").await.unwrap();
         assert_eq!(found, target);
-        found.call(|reply| Msg::NoteAsk(number as u64, reply)).within(PATIENCE).await.unwrap();
+        found.call(|reply| Msg::NoteAsk(number as u64, reply)).timeout(PATIENCE).await.unwrap();
         let taken = node.register("target", &here(node).await).await;
         assert_eq!(taken.unwrap_err(), NameError::Taken("target".into()));
         let other = node.lookup::<GateMsg>("target").await;

@@ -21,11 +21,11 @@ fn pattern(bytes: usize) -> Bytes {
 /// Has a puppet hold these objects and no others.
 async fn hold(puppet: &ActorRef<Msg>, objects: &[&ObjectRef]) {
     let objects = objects.iter().map(|object| (*object).clone()).collect();
-    puppet.call(|done| Msg::Hold(objects, done)).within(PATIENCE).await.unwrap();
+    puppet.call(|done| Msg::Hold(objects, done)).timeout(PATIENCE).await.unwrap();
 }
 
 async fn read(puppet: &ActorRef<Msg>) -> Vec<Result<(u64, u64), String>> {
-    puppet.call(Msg::Read).within(PATIENCE).await.unwrap()
+    puppet.call(Msg::Read).timeout(PATIENCE).await.unwrap()
 }
 
 fn objects(node: &Node) -> usize {
@@ -78,7 +78,7 @@ async fn objects_on_the_same_host_are_read_without_waiting_and_outlast_their_ref
     let nodes = cluster(2, |_, builder| builder.host::<Puppet>()).await;
     let owner = puppet(&nodes[0], &nodes[1]).await;
     let put =
-        async |bytes| owner.call(|reply| Msg::Put(bytes, 0, reply)).within(PATIENCE).await.unwrap();
+        async |bytes| owner.call(|reply| Msg::Put(bytes, 0, reply)).timeout(PATIENCE).await.unwrap();
     let first = put(MIB as u32).await.get().await.unwrap();
     let second = put(MIB as u32).await.get().into_future().now_or_never().unwrap().unwrap();
     eventually("the references are gone", || objects(&nodes[1]) == 0).await;
@@ -134,7 +134,7 @@ async fn a_reader_that_is_killed_gives_back_what_it_saw() {
 async fn an_actor_puts_an_object_and_its_reference_travels() {
     let nodes = cluster(3, |_, builder| builder.host::<Puppet>()).await;
     let (first, second) = (puppet(&nodes[0], &nodes[1]).await, puppet(&nodes[0], &nodes[2]).await);
-    let object = first.call(|reply| Msg::Put(3 * MIB as u32, 0, reply)).within(PATIENCE).await;
+    let object = first.call(|reply| Msg::Put(3 * MIB as u32, 0, reply)).timeout(PATIENCE).await;
     let object = object.unwrap();
     assert_eq!(object.id().owner, nodes[1].id().unwrap());
     for puppet in [&second, &first] {
@@ -159,7 +159,7 @@ async fn objects_with_a_copy_outlive_their_owner_and_the_others_say_whose_they_w
     let mut puts = Vec::new();
     for copies in [0, 1] {
         let put = |reply| Msg::Put(2 * MIB as u32, copies, reply);
-        puts.push(there.call(put).within(PATIENCE).await.unwrap());
+        puts.push(there.call(put).timeout(PATIENCE).await.unwrap());
     }
     let [single, copied] = puts.try_into().unwrap();
     // All that its owner could say to the others has been said.
@@ -169,10 +169,10 @@ async fn objects_with_a_copy_outlive_their_owner_and_the_others_say_whose_they_w
         node.members().iter().any(|m| m.node == owner.id && m.standing == Standing::Gone)
     };
     eventually("its death is known", || nodes.iter().all(gone)).await;
-    let lost = single.get().within(PATIENCE).await.unwrap_err();
+    let lost = single.get().timeout(PATIENCE).await.unwrap_err();
     assert!(matches!(lost, ObjectError::OwnerDied { .. }), "{lost}");
     assert!(lost.to_string().contains(&owner.id.to_string()), "{lost}");
-    assert_eq!(copied.get().within(PATIENCE).await.unwrap().len(), 2 * MIB);
+    assert_eq!(copied.get().timeout(PATIENCE).await.unwrap().len(), 2 * MIB);
     let reader = puppet(&nodes[0], &nodes[1]).await;
     hold(&reader, &[&copied]).await;
     assert_eq!(read(&reader).await, [Ok((2 * MIB as u64, 2 * MIB as u64))]);
@@ -181,7 +181,7 @@ async fn objects_with_a_copy_outlive_their_owner_and_the_others_say_whose_they_w
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_few_nodes_for_copies_are_named_and_nothing_is_kept() {
     let nodes = cluster(2, |_, builder| builder).await;
-    let refused = nodes[0].put(pattern(MIB)).replicas(2).within(PATIENCE).await.unwrap_err();
+    let refused = nodes[0].put(pattern(MIB)).copies(2).timeout(PATIENCE).await.unwrap_err();
     assert!(matches!(refused, ObjectError::Copies { wanted: 2, made: 1, .. }), "{refused}");
     eventually("nothing is kept", || nodes.iter().all(|node| objects(node) == 0)).await;
 }

@@ -55,7 +55,7 @@ async fn without_a_majority_children_that_wait_are_not_started_again_and_the_oth
     let patient: ActorRef<Msg> = tree.child(&first_lost.id).unwrap();
     nodes[0].register("patient", &patient).await.unwrap();
     let far: ActorRef<Msg> = nodes[1].lookup("patient").await.unwrap();
-    far.call(|reply| Msg::NoteAsk(1, reply)).within(PATIENCE).await.unwrap();
+    far.call(|reply| Msg::NoteAsk(1, reply)).timeout(PATIENCE).await.unwrap();
 
     // Two are none.
     nodes.truncate(2);
@@ -77,7 +77,7 @@ async fn without_a_majority_children_that_wait_are_not_started_again_and_the_oth
     nodes.push(back(&keys[2], &keys, &nodes[0]).await);
     let all = |children: &[ChildInfo]| children.iter().all(|c| c.state == ChildState::Running);
     assert!(children_when(&tree, all).await.iter().all(|child| child.waits.is_none()));
-    far.call(|reply| Msg::NoteAsk(3, reply)).within(PATIENCE).await.unwrap();
+    far.call(|reply| Msg::NoteAsk(3, reply)).timeout(PATIENCE).await.unwrap();
     assert_eq!(notes(&patient).await, [3]);
 }
 

@@ -64,7 +64,7 @@ async fn an_actor_is_told_which_device_its_demand_was_granted_on() {
     let mut devices = Vec::new();
     for vram in [30, 50, 20] {
         let actor = nodes[0].spawn(spec(vram)).await.unwrap();
-        devices.push(actor.call(Msg::Device).within(PATIENCE).await.unwrap());
+        devices.push(actor.call(Msg::Device).timeout(PATIENCE).await.unwrap());
     }
     // The tightest one takes each; the third finds 10 and 30 bytes left.
     assert_eq!(devices, [Some(1), Some(0), Some(0)]);
@@ -141,7 +141,7 @@ async fn actors_are_placed_by_the_tags_of_others() {
     let stores = join_all(nodes.iter().map(|node| node.spawn(store()))).await;
     let stores: Vec<_> = stores.into_iter().map(Result::unwrap).collect();
     eventually("each node has one", || used(&nodes) == [CORE; 3]).await;
-    let brief = store().placed_within(Duration::from_millis(200));
+    let brief = store().placement_timeout(Duration::from_millis(200));
     let refused = nodes[0].spawn(brief).await.unwrap_err();
     assert!(matches!(refused, SpawnError::NoCapacity(_)), "{refused}");
     // It is placed as soon as one of them has ended.
@@ -207,7 +207,7 @@ async fn a_hundred_spawns_at_once_from_three_nodes_oversubscribe_none() {
     let alive: Vec<_> = spawned.iter().flatten().collect();
     assert_eq!(alive.len(), 30, "as many as there is room for, and no more");
     for actor in alive {
-        actor.call(Msg::Where).within(PATIENCE).await.unwrap();
+        actor.call(Msg::Where).timeout(PATIENCE).await.unwrap();
     }
     for refused in spawned.iter().filter_map(|spawn| spawn.as_ref().err()) {
         assert!(matches!(refused, SpawnError::NoCapacity(_)), "{refused}");
@@ -264,7 +264,7 @@ async fn actors_that_cannot_leave_their_node_take_room_there_as_others_do() {
     let first = node.spawn(large()).await.unwrap();
     let why = node.spawn(large()).await.unwrap_err().to_string();
     assert!(why.contains("not enough free resources"), "{why}");
-    assert!(node.spawn(large().anywhere().placed_within(AT_ONCE / 10)).await.is_err());
+    assert!(node.spawn(large().anywhere().placement_timeout(AT_ONCE / 10)).await.is_err());
     first.kill();
     let again = async { while node.spawn(large()).await.is_err() {} };
     tokio::time::timeout(PATIENCE, again).await.unwrap();

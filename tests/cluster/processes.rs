@@ -308,7 +308,7 @@ async fn a_caller_of_a_process_waits_no_longer_than_its_deadline() {
     let node = Node::local();
     let hand = node.spawn(Hand::spec(1).process_of(hands())).await.unwrap();
     hand.cast(HandMsg::Do(Deed::Spin)).unwrap();
-    let answer = hand.call(HandMsg::Get).within(Duration::from_millis(100)).await;
+    let answer = hand.call(HandMsg::Get).timeout(Duration::from_millis(100)).await;
     assert_eq!(answer, Err(CallError::Unknown(Lost::Deadline)));
     hand.kill();
     node.stop().await;

@@ -104,7 +104,7 @@ impl Actor for Puppet {
         }
         if let Make::Late(gate) = &make {
             let pid = std::process::id();
-            gate.call(|go| GateMsg::Start { pid, go }).within(PATIENCE).await?;
+            gate.call(|go| GateMsg::Start { pid, go }).timeout(PATIENCE).await?;
         }
         if let Make::Named(name) = &make {
             Node::of(ctx)?.register(name, &ctx.me()).await?;
@@ -127,7 +127,7 @@ impl Actor for Puppet {
             }
             Msg::Notes(reply) => reply.send(self.notes.clone()),
             Msg::Echo(payload, reply) => reply.send(payload),
-            Msg::Enter(gate) => gate.call(GateMsg::Enter).within(PATIENCE).await?,
+            Msg::Enter(gate) => gate.call(GateMsg::Enter).timeout(PATIENCE).await?,
             Msg::Keep(reply) => self.kept.push(reply),
             Msg::Drop(reply) => drop(reply),
             // A refusal drops the reply, which tells the caller.
@@ -151,7 +151,7 @@ impl Actor for Puppet {
             Msg::End => ctx.stop(),
             Msg::Put(size, copies, reply) => {
                 let store = Store::of(ctx.engine()).ok_or_else(|| Fault::new("no store"))?;
-                reply.send(store.put(vec![1; size as usize]).replicas(copies.into()).await?);
+                reply.send(store.put(vec![1; size as usize]).copies(copies.into()).await?);
             }
             Msg::Hold(objects, reply) => {
                 self.objects = objects;
@@ -160,7 +160,7 @@ impl Actor for Puppet {
             Msg::Read(reply) => {
                 let mut read = Vec::new();
                 for object in &self.objects {
-                    let bytes = object.get().within(PATIENCE).await;
+                    let bytes = object.get().timeout(PATIENCE).await;
                     read.push(
                         bytes
                             .map(|all| (all.len() as u64, sum(&all)))
@@ -252,13 +252,13 @@ impl Actor for Gate {
 pub async fn shut_in(node: &Node, puppet: &ActorRef<Msg>) -> ActorRef<GateMsg> {
     let gate = node.spawn(Gate::spec(())).await.unwrap();
     puppet.send(Msg::Enter(gate.clone())).await.unwrap();
-    gate.call(GateMsg::Entered).within(PATIENCE).await.unwrap();
+    gate.call(GateMsg::Entered).timeout(PATIENCE).await.unwrap();
     gate
 }
 
 /// What is in its notes.
 pub async fn notes(puppet: &ActorRef<Msg>) -> Vec<u64> {
-    puppet.call(Msg::Notes).within(PATIENCE).await.unwrap()
+    puppet.call(Msg::Notes).timeout(PATIENCE).await.unwrap()
 }
 
 /// A puppet on `there`.

@@ -143,7 +143,7 @@ async fn code_that_computes_and_lets_no_thread_speak_is_not_hung() {
     let node = Node::local();
     let program = program.hung_after(Duration::from_secs(2));
     let scholar = node.spawn(program.spec::<ScholarMsg, i64>(5)).await.unwrap();
-    let computed = scholar.call(|reply| ScholarMsg::Compute(4.0, reply)).within(PATIENCE);
+    let computed = scholar.call(|reply| ScholarMsg::Compute(4.0, reply)).timeout(PATIENCE);
     assert_eq!(computed.await, Ok(()));
     node.stop().await;
 }

@@ -46,7 +46,7 @@ async fn an_actor_on_another_node_is_called_and_cast_like_one_here() {
     let counter = nodes[0].spawn(Counter::spec(1).on(there)).await.unwrap();
     counter.cast(CounterMsg::Add(5)).unwrap();
     counter.send(CounterMsg::Add(5)).await.unwrap();
-    assert_eq!(counter.call(CounterMsg::Get).within(PATIENCE).await, Ok(11));
+    assert_eq!(counter.call(CounterMsg::Get).timeout(PATIENCE).await, Ok(11));
 }
 
 /// Section 1 of the design: the right to answer travels, and a reply may come from a third node.
@@ -55,10 +55,10 @@ async fn a_third_node_answers_and_a_reference_in_a_message_is_used_from_there() 
     let nodes = cluster(3, |_, builder| builder.host::<Counter>()).await;
     let second = nodes[0].spawn(Counter::spec(2).on(nodes[1].id().unwrap())).await.unwrap();
     let third = nodes[0].spawn(Counter::spec(3).on(nodes[2].id().unwrap())).await.unwrap();
-    let answer = second.call(|reply| CounterMsg::Ask(third.clone(), reply)).within(PATIENCE).await;
+    let answer = second.call(|reply| CounterMsg::Ask(third.clone(), reply)).timeout(PATIENCE).await;
     assert_eq!(answer, Ok(3));
     // And a reference to an actor here, used from there.
     let here = nodes[0].spawn(Counter::spec(4)).await.unwrap();
-    let answer = second.call(|reply| CounterMsg::Ask(here.clone(), reply)).within(PATIENCE).await;
+    let answer = second.call(|reply| CounterMsg::Ask(here.clone(), reply)).timeout(PATIENCE).await;
     assert_eq!(answer, Ok(4));
 }

@@ -134,7 +134,7 @@ async fn a_member_that_offends_again_and_again_is_kept_out_and_nobody_else_suffe
         println!("{what}: kept out after {:?}", began.elapsed());
         assert_eq!(first.counts().quarantined, n, "{what}");
         assert!(first.quarantined().contains(&rogue.net.node().key));
-        there.call(|reply| Msg::NoteAsk(n, reply)).within(PATIENCE).await.unwrap();
+        there.call(|reply| Msg::NoteAsk(n, reply)).timeout(PATIENCE).await.unwrap();
         rogue.net.stop().await;
     }
     assert_eq!(crate::puppet::notes(&there).await, [1, 2, 3], "no note of a rogue is there");

@@ -61,7 +61,7 @@ async fn a_supervisor_restarts_a_remote_child_while_its_own_actors_are_blocked()
         .unwrap();
     let busy = puppet(&nodes[0], &nodes[1]).await;
     for _ in 0..1_000 {
-        busy.call(Msg::Notes).within(PATIENCE).await.unwrap();
+        busy.call(Msg::Notes).timeout(PATIENCE).await.unwrap();
     }
 
     let (_release, released) = std::sync::mpsc::channel::<()>();

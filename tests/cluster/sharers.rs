@@ -18,7 +18,7 @@ async fn sharer(node: &Node, program: Program, n: i64) -> ActorRef<HandMsg> {
 }
 
 async fn pid(hand: &ActorRef<HandMsg>) -> u32 {
-    hand.call(HandMsg::Pid).within(PATIENCE).await.unwrap()
+    hand.call(HandMsg::Pid).timeout(PATIENCE).await.unwrap()
 }
 
 /// PX-8.
@@ -123,7 +123,7 @@ async fn an_actor_that_comes_as_the_last_one_leaves_is_served() {
 async fn the_end_of_a_shared_process_is_that_of_all_runs_in_it() {
     let node = Node::local();
     let small = Demand::default().memory(256 << 20);
-    let strict = hands().hung_after(Duration::ZERO).message_within(Duration::from_millis(500));
+    let strict = hands().hung_after(Duration::ZERO).message_timeout(Duration::from_millis(500));
     let ways = [
         (Deed::Abort, "signal 6"),
         (Deed::Exit(3), "code 3"),
@@ -183,7 +183,7 @@ async fn a_killed_actor_that_does_not_yield_takes_the_shared_process_along() {
     let (killed, ended) = (end(&spins), end(&other));
     spins.cast(HandMsg::Do(Deed::Spin)).unwrap();
     // It has begun when its process says so: nothing of it is answered any more.
-    let late = spins.call(HandMsg::Get).within(Duration::from_millis(200)).await;
+    let late = spins.call(HandMsg::Get).timeout(Duration::from_millis(200)).await;
     assert_eq!(late, Err(CallError::Unknown(Lost::Deadline)));
     assert_eq!(other.call(HandMsg::Get).await, Ok(2));
     spins.kill();

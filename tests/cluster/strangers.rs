@@ -49,7 +49,7 @@ async fn strangers_start_nothing_and_disturb_nobody() {
     let spec = Puppet::spec(crate::puppet::Make::Plain).on(nodes[1].id().unwrap());
     assert!(matches!(stranger.spawn(spec).await, Err(SpawnError::NoCapacity(_))));
 
-    there.call(|reply| Msg::NoteAsk(1, reply)).within(PATIENCE).await.unwrap();
+    there.call(|reply| Msg::NoteAsk(1, reply)).timeout(PATIENCE).await.unwrap();
     for node in &nodes {
         assert_eq!(node.members().len(), 2, "a stranger became a member");
         assert_eq!(node.counts().violations, 0, "a frame of a stranger was decoded");
@@ -110,7 +110,7 @@ async fn a_member_that_sends_malformed_frames_is_cut_off_and_counted() {
         assert!(cut.is_none(), "frame {kind} was not answered with a cut");
         assert_eq!(first.counts().violations, counted, "frame {kind} was not counted");
         // Nobody else notices.
-        there.call(|reply| Msg::NoteAsk(counted, reply)).within(PATIENCE).await.unwrap();
+        there.call(|reply| Msg::NoteAsk(counted, reply)).timeout(PATIENCE).await.unwrap();
         rogue.stop().await;
     }
 }

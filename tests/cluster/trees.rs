@@ -9,7 +9,7 @@ use crate::puppet::{Gate, Make, Msg, Puppet, notes};
 use crate::support::{PATIENCE, all_see, cluster, member, members};
 
 async fn place_of(child: &ActorRef<Msg>) -> (u32, Epoch) {
-    child.call(Msg::Where).within(PATIENCE).await.unwrap()
+    child.call(Msg::Where).timeout(PATIENCE).await.unwrap()
 }
 
 /// OP-1, OP-2, HE-2.
@@ -24,7 +24,7 @@ async fn a_tree_whose_node_comes_back_adopts_the_children_that_it_has_and_ends_t
     let kept: ActorRef<Msg> = nodes[0].lookup("kept").await.unwrap();
     let left: ActorRef<Msg> = nodes[1].lookup("left").await.unwrap();
     for child in [&kept, &left] {
-        child.call(|reply| Msg::NoteAsk(1, reply)).within(PATIENCE).await.unwrap();
+        child.call(|reply| Msg::NoteAsk(1, reply)).timeout(PATIENCE).await.unwrap();
     }
     let (_, epoch) = place_of(&kept).await;
     root.kill();
@@ -38,7 +38,7 @@ async fn a_tree_whose_node_comes_back_adopts_the_children_that_it_has_and_ends_t
     let found: ActorRef<Msg> = nodes[1].lookup("kept").await.unwrap();
     assert_eq!((found.id(), place_of(&found).await.1), (kept.id(), epoch));
     assert_eq!(notes(&found).await, [1]);
-    let ended = async { while left.call(Msg::Notes).within(PATIENCE).await.is_ok() {} };
+    let ended = async { while left.call(Msg::Notes).timeout(PATIENCE).await.is_ok() {} };
     tokio::time::timeout(PATIENCE, ended).await.unwrap();
     // It has a supervisor again.
     kept.send(Msg::Panic).await.unwrap();
@@ -58,7 +58,7 @@ async fn root_of(node: &Node) -> NodeId {
 async fn found(child: &ActorRef<Msg>) -> Vec<u64> {
     let asked = async {
         loop {
-            match child.call(Msg::Notes).within(PATIENCE).await {
+            match child.call(Msg::Notes).timeout(PATIENCE).await {
                 Ok(notes) => return notes,
                 Err(CallError::Rejected(_) | CallError::Unknown(Lost::Disconnected)) => {
                     tokio::task::yield_now().await;
@@ -90,9 +90,9 @@ async fn a_tree_on_the_cluster_outlives_the_nodes_of_its_roots() {
     assert_eq!(place_of(&moved).await.0, first.pid());
     assert_eq!(root_of(&nodes[0]).await, first.id);
     for child in [&kept, &moved] {
-        child.call(|reply| Msg::NoteAsk(1, reply)).within(PATIENCE).await.unwrap();
-        child.call(Msg::Save).within(PATIENCE).await.unwrap();
-        while child.call(Msg::Stored).within(PATIENCE).await.unwrap() == 0 {}
+        child.call(|reply| Msg::NoteAsk(1, reply)).timeout(PATIENCE).await.unwrap();
+        child.call(Msg::Save).timeout(PATIENCE).await.unwrap();
+        while child.call(Msg::Stored).timeout(PATIENCE).await.unwrap() == 0 {}
     }
     let (_, epoch) = place_of(&kept).await;
 
@@ -106,7 +106,7 @@ async fn a_tree_on_the_cluster_outlives_the_nodes_of_its_roots() {
     assert_ne!(second, first.id);
     // No checkpoint is made of this but that of a node that takes leave.
     for child in [&kept, &moved] {
-        child.call(|reply| Msg::NoteAsk(2, reply)).within(PATIENCE).await.unwrap();
+        child.call(|reply| Msg::NoteAsk(2, reply)).timeout(PATIENCE).await.unwrap();
     }
     let at = nodes.iter().position(|node| node.id() == Some(second)).unwrap();
     nodes.remove(at).stop().await;

@@ -71,7 +71,7 @@ async fn a_sender_that_lacks_the_newest_variants_is_understood() {
     for n in 0..100 {
         sum.send(old::SumMsg::Add(n)).await.unwrap();
     }
-    assert_eq!(sum.call(old::SumMsg::Get).within(PATIENCE).await, Ok(4_950));
+    assert_eq!(sum.call(old::SumMsg::Get).timeout(PATIENCE).await, Ok(4_950));
     assert_eq!(nodes[1].incompatible(), 0);
 }
 
@@ -80,9 +80,9 @@ async fn a_variant_that_the_receiver_lacks_is_refused_and_the_others_go_on() {
     let (nodes, _actor) = pair::<old::Sum>().await;
     let sum = nodes[0].lookup::<newer::SumMsg>("sum").await.unwrap();
     sum.send(newer::SumMsg::Add(5)).await.unwrap();
-    let text = why(sum.call(newer::SumMsg::Double).within(PATIENCE).await);
+    let text = why(sum.call(newer::SumMsg::Double).timeout(PATIENCE).await);
     assert!(text.starts_with("test.sum/1: SumMsg.Double: unknown variant"), "{text}");
-    assert_eq!(sum.call(newer::SumMsg::Get).within(PATIENCE).await, Ok(5));
+    assert_eq!(sum.call(newer::SumMsg::Get).timeout(PATIENCE).await, Ok(5));
 }
 
 /// SP-2.
@@ -96,11 +96,11 @@ async fn a_number_of_another_type_is_read_if_it_fits_and_refused_otherwise() {
     }
     let refused = dead_letters.next().await.unwrap().why.to_string();
     assert!(refused.contains("test.sum/1: SumMsg.Add: ") && refused.contains("-1"), "{refused}");
-    assert_eq!(sum.call(old::SumMsg::Get).within(PATIENCE).await, Ok(101));
+    assert_eq!(sum.call(old::SumMsg::Get).timeout(PATIENCE).await, Ok(101));
     assert_eq!(nodes[1].incompatible(), 1);
 
     actor.send(other::SumMsg::Add(u64::MAX - 101)).await.unwrap();
-    let answer = sum.call(old::SumMsg::Get).within(PATIENCE).await;
+    let answer = sum.call(old::SumMsg::Get).timeout(PATIENCE).await;
     assert!(matches!(answer, Err(CallError::Unknown(Lost::Undecodable { .. }))), "{answer:?}");
 }
 

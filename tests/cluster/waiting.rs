@@ -46,7 +46,7 @@ async fn an_encoded_call_waits_for_a_full_mailbox_on_its_own_node_and_is_not_rej
     let mut outgoing = encode(&carrier, &message).unwrap();
 
     assert_eq!(carrier.push(&address, &mut outgoing, None), Err(Why::Full));
-    let mut answer = pin!(call.within(PATIENCE));
+    let mut answer = pin!(call.timeout(PATIENCE));
     assert_eq!(answer.as_mut().now_or_never(), None);
 
     gate.cast(GateMsg::Open).unwrap();

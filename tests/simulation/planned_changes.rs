@@ -105,7 +105,7 @@ fn children_lose_no_message_when_nodes_stall_during_drains() {
                 let append = log.append(count, Duration::ZERO);
                 match cluster.random_below(10) {
                     0 => append.timeout(PATIENCE).await.unwrap(),
-                    _ => append.send().within(PATIENCE).await.unwrap(),
+                    _ => append.send().timeout(PATIENCE).await.unwrap(),
                 }
                 count += 1;
                 sleep(Duration::from_millis(cluster.random_below(300))).await;

@@ -83,7 +83,6 @@ pub(crate) fn all() -> Vec<(&'static str, String)> {
         ("node::CREDIT_LINES_MAX", count(node::CREDIT_LINES_MAX)),
         ("node::GROUP_JOINS_MAX", count(node::GROUP_JOINS_MAX)),
         ("node::ROUTES_MAX", count(node::ROUTES_MAX)),
-        ("node::SHAPES_BYTES_MAX", bytes(node::SHAPES_BYTES_MAX)),
         ("node::PROTOCOLS_MAX", count(node::PROTOCOLS_MAX)),
         ("node::WAITING_MAX", count(node::WAITING_MAX)),
         ("node::CHILDREN_MAX", count(node::CHILDREN_MAX)),

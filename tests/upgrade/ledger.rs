@@ -160,7 +160,7 @@ async fn start() -> Result<(Node, Option<SupervisorSpec>), Box<dyn Error>> {
 async fn write(account: ActorRef<LedgerMsg>, load: Arc<Load>) -> Result<(), String> {
     let mut answered = Vec::new();
     for number in (0..).take_while(|_| !load.is_over.load(Ordering::SeqCst)) {
-        match account.call(|reply| LedgerMsg::Store(Entry { number }, reply)).within(PATIENCE).await
+        match account.call(|reply| LedgerMsg::Store(Entry { number }, reply)).timeout(PATIENCE).await
         {
             Ok(()) => answered.push(u64::from(number)),
             Err(error) => {
@@ -172,7 +172,7 @@ async fn write(account: ActorRef<LedgerMsg>, load: Arc<Load>) -> Result<(), Stri
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let books =
-        account.call(LedgerMsg::Read).within(PATIENCE).await.map_err(|it| it.to_string())?;
+        account.call(LedgerMsg::Read).timeout(PATIENCE).await.map_err(|it| it.to_string())?;
     let is_right = !answered.is_empty()
         && books.is_sorted_by(|one, next| one < next)
         && answered.iter().all(|it| books.contains(it));

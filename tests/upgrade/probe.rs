@@ -80,7 +80,7 @@ async fn start() -> Result<Node, Box<dyn Error>> {
     }
     let peer = Identity::load(&key)?.peer_key();
     let certificate = ClusterKey::load(cluster)?.admit(peer, 60 * PATIENCE);
-    let node = Node::builder().identity(key).members(certificate).label(name).host::<Counter>();
+    let node = Node::builder().key_file(key).members(certificate).label(name).host::<Counter>();
     let node = node.config(mobula::node::NodeConfig::from_env()?);
     // Objects then cross the wire instead of being read in place.
     let node = node.store(StoreConfig::default().private());
@@ -102,7 +102,7 @@ async fn obey(node: &Node, trees: &mut Vec<Tree>, line: &str) -> Result<String, 
             let counter = node.spawn(on(name, 100_000)).await?;
             let object = node.put(vec![2; 1_000_000]).await?;
             let read = counter.call(|reply| CounterMsg::Read(object.clone(), reply));
-            format!("{:?}", read.within(PATIENCE).await?)
+            format!("{:?}", read.timeout(PATIENCE).await?)
         }
         ["supervise", name, count] => {
             let children = (0..count.parse()?).map(|number: u32| number.to_string());

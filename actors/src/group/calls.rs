@@ -144,15 +144,9 @@ pub struct CallAll<M: Send + 'static, T: Send + 'static> {
 
 impl<M: Send + 'static, T: Send + 'static> CallAll<M, T> {
     /// Sets the timeout for each of the concurrent calls (default 5 s).
-    #[doc(alias = "within")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
-    }
-
-    #[doc(hidden)]
-    pub fn within(self, timeout: Duration) -> Self {
-        self.timeout(timeout)
     }
 }
 

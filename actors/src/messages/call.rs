@@ -52,15 +52,9 @@ impl<M: Send + 'static, T: Send + 'static> Call<M, T> {
 
     /// Sets the timeout for capacity and answer together, from the first poll on (default 5 s, at
     /// most [`DEADLINE_MAX`]).
-    #[doc(alias = "within")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.request.deadline = Deadline::after(timeout.min(DEADLINE_MAX));
         self
-    }
-
-    #[doc(hidden)]
-    pub fn within(self, timeout: Duration) -> Self {
-        self.timeout(timeout)
     }
 
     /// Marks the reply as [abandoned](crate::Reply::abandoned), as dropping the call does, but keeps

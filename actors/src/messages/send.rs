@@ -109,17 +109,11 @@ impl<M: Send + 'static> SendMessage<M> {
     }
 
     /// Sets the timeout (default 5 s, at most [`DEADLINE_MAX`]).
-    #[doc(alias = "within")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         if let Some(waiting) = &mut self.0 {
             waiting.deadline = Deadline::after(timeout.min(DEADLINE_MAX));
         }
         self
-    }
-
-    #[doc(hidden)]
-    pub fn within(self, timeout: Duration) -> Self {
-        self.timeout(timeout)
     }
 }
 

@@ -168,15 +168,10 @@ impl<M: Send + 'static> ActorRef<M> {
 impl<T: Send + 'static> ReplyStream<T> {
     /// Sets the timeout for each item (default 5 s, at most [`DEADLINE_MAX`]).
     // Not `timeout`, which would hide the method of `tokio_stream` from programs that use it.
-    #[doc(alias = "within", alias = "timeout")]
+    #[doc(alias="timeout")]
     pub fn item_timeout(mut self, timeout: Duration) -> Self {
         self.within = timeout.min(DEADLINE_MAX);
         self
-    }
-
-    #[doc(hidden)]
-    pub fn within(self, timeout: Duration) -> Self {
-        self.item_timeout(timeout)
     }
 
     /// Returns the next item; `None` after the last one and after an error.

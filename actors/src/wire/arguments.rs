@@ -37,12 +37,6 @@ impl<T> NamedArguments<T> {
     }
 }
 
-/// Returns stored arguments as a tuple, which is version 1 of their format.
-#[must_use]
-pub fn without_argument_names(stored: Vec<u8>) -> Vec<u8> {
-    as_tuple(&stored).map(|(tuple, _)| tuple).unwrap_or(stored)
-}
-
 pub(crate) fn encode_args<A: Kind>(
     carrier: &Arc<dyn Carrier>,
     args: &A::Args,

@@ -9,7 +9,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use serde::Serialize;
 
-pub use super::arguments::without_argument_names;
 use super::decoding::{Place, in_stored_context};
 use super::encoding::{Mode, in_storing_context};
 use super::erased::Encode;

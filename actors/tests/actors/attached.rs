@@ -54,7 +54,7 @@ async fn a_stream_is_pulled_only_while_there_is_room() {
     assert_eq!(
         target
             .send(Msg::Note(0))
-            .within(std::time::Duration::from_millis(20))
+            .timeout(std::time::Duration::from_millis(20))
             .await
             .unwrap_err()
             .why,

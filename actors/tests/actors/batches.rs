@@ -129,7 +129,7 @@ async fn a_batch_leaves_out_what_expired() {
     let (target, mut batches) = batcher(64, None).await;
     let over = busy(&target).await;
     target.cast(Job::Number(1)).unwrap();
-    let call = target.call(Job::Ask).within(Duration::from_millis(10)).into_future();
+    let call = target.call(Job::Ask).timeout(Duration::from_millis(10)).into_future();
     let mut call = Box::pin(call);
     assert!(call.as_mut().poll(&mut TaskContext::from_waker(Waker::noop())).is_pending());
     target.cast(Job::Number(2)).unwrap();

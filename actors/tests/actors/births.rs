@@ -96,7 +96,7 @@ impl Actor for Late {
     type Msg = Reply<Result<(), CallError>>;
 
     async fn start((mute, timeout): Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
-        let waited = mute.call(|asked| asked).within(timeout).await;
+        let waited = mute.call(|asked| asked).timeout(timeout).await;
         assert_eq!(waited, Err(CallError::Unknown(Lost::Deadline)));
         Ok(Self)
     }
@@ -118,7 +118,7 @@ impl Actor for Asker {
     }
 
     async fn handle(&mut self, told: Self::Msg, ctx: &mut Context<Self>) -> Result<(), Fault> {
-        let waiting = self.0.call(|asked| asked).within(Duration::from_secs(1));
+        let waiting = self.0.call(|asked| asked).timeout(Duration::from_secs(1));
         let spec = Late::spec((self.0.clone(), Duration::from_secs(20)));
         let (answer, _late) = tokio::join!(waiting, ctx.spawn(spec));
         told.send(answer);
@@ -133,7 +133,7 @@ async fn a_start_inside_a_turn_leaves_that_turns_deadlines_alone() {
     let mute = engine.spawn(Mute::spec(())).await.unwrap();
     let asker = engine.spawn(Asker::spec(mute)).await.unwrap();
     let begun = tokio::time::Instant::now();
-    let told = asker.call(|told| told).within(Duration::from_secs(60)).await.unwrap();
+    let told = asker.call(|told| told).timeout(Duration::from_secs(60)).await.unwrap();
     assert_eq!(told, Err(CallError::Unknown(Lost::Deadline)));
     assert!(begun.elapsed() < Duration::from_secs(21), "{:?}", begun.elapsed());
 }

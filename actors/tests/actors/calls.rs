@@ -24,7 +24,7 @@ async fn a_call_is_answered() {
 #[tokio::test(start_paused = true)]
 async fn a_call_that_is_run_and_not_answered_ends_unknown_at_its_deadline() {
     let (target, _events) = puppet(&engine(), 4).await;
-    let answer = target.call(Msg::Keep).within(Duration::from_millis(1)).await;
+    let answer = target.call(Msg::Keep).timeout(Duration::from_millis(1)).await;
     assert_eq!(answer, Err(CallError::Unknown(Lost::Deadline)));
 }
 
@@ -34,7 +34,7 @@ async fn a_call_that_finds_no_room_by_its_deadline_is_rejected() {
     let (target, _events) = puppet(&engine(), 1).await;
     let _over = busy(&target).await;
     target.cast(Msg::Note(1)).unwrap();
-    let answer = target.call(Msg::Ask).within(Duration::from_millis(1)).await;
+    let answer = target.call(Msg::Ask).timeout(Duration::from_millis(1)).await;
     assert_eq!(answer, Err(CallError::Rejected(Why::Expired)));
 }
 
@@ -47,7 +47,7 @@ async fn a_dropped_reply_answers_at_once() {
             Ok(())
         })
     });
-    assert_eq!(soon(answer.within(Duration::MAX)).await, Err(DROPPED));
+    assert_eq!(soon(answer.timeout(Duration::MAX)).await, Err(DROPPED));
 }
 
 // E-2, K-3
@@ -90,7 +90,7 @@ async fn an_expired_call_is_dropped_before_it_runs() {
             Ok(())
         })
     });
-    let answer = call.within(Duration::from_millis(50)).await;
+    let answer = call.timeout(Duration::from_millis(50)).await;
     assert_eq!(answer, Err(CallError::Unknown(Lost::Deadline)));
     tokio::time::advance(Duration::from_millis(50)).await;
     target.cast(Msg::Note(1)).unwrap();
@@ -131,7 +131,7 @@ async fn a_reply_handed_on_in_a_call_that_is_refused_is_unknown() {
 async fn a_late_answer_is_dropped() {
     let engine = engine();
     let (target, mut events) = puppet(&engine, 4).await;
-    let _ = target.call(Msg::Keep).within(Duration::from_millis(1)).await;
+    let _ = target.call(Msg::Keep).timeout(Duration::from_millis(1)).await;
     target
         .cast(Msg::act(|puppet, _| {
             let late = puppet.kept.pop().unwrap();
@@ -219,7 +219,7 @@ pub(crate) async fn lend(
                 Ok(())
             })
         });
-        call.within(Duration::from_secs(60)).await
+        call.timeout(Duration::from_secs(60)).await
     });
     (next(&mut lent).await, waiting)
 }

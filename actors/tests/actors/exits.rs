@@ -217,7 +217,7 @@ async fn a_start_that_takes_too_long_is_killed() {
         }));
         Ok(())
     });
-    let spec = Puppet::spec(script).start_within(Duration::from_millis(20));
+    let spec = Puppet::spec(script).start_timeout(Duration::from_millis(20));
     let refused = engine().spawn(spec).await.unwrap_err();
     assert_eq!(refused, SpawnError::Deadline { timeout_ms: 20 });
     assert_eq!(next(&mut downs).await.exit, Exit::Killed);

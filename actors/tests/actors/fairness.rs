@@ -58,7 +58,7 @@ async fn an_actor_that_drops_expired_calls_lets_others_run() {
     let mut cx = TaskContext::from_waker(Waker::noop());
     let mut calls = Vec::new();
     for _ in 0..500 {
-        let call = target.call(Msg::Ask).within(Duration::from_millis(10)).into_future();
+        let call = target.call(Msg::Ask).timeout(Duration::from_millis(10)).into_future();
         let mut call = Box::pin(call);
         assert!(call.as_mut().poll(&mut cx).is_pending());
         calls.push(call);

@@ -79,7 +79,7 @@ async fn a_port_is_bounded() {
     let over = busy(&target).await;
     let mut sent = 0;
     let refused = loop {
-        match port.send(Other::Number(100 + sent)).within(Duration::from_millis(20)).await {
+        match port.send(Other::Number(100 + sent)).timeout(Duration::from_millis(20)).await {
             Ok(()) => sent += 1,
             Err(refused) => break refused,
         }

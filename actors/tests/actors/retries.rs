@@ -24,21 +24,21 @@ async fn run(retry: Retry, errors: &[CallError]) -> (Result<(), CallError>, Vec<
 
 #[tokio::test(start_paused = true)]
 async fn pauses_double_until_the_attempts_are_used_up() {
-    assert_eq!(run(Retry::attempts(5), &[MOVING; 4]).await, (Ok(()), vec![0, 1, 3, 6, 9]));
-    assert_eq!(run(Retry::attempts(2), &[MOVING; 4]).await, (Err(MOVING), vec![0, 1]));
-    assert_eq!(run(Retry::attempts(0), &[MOVING]).await, (Err(MOVING), vec![0]));
+    assert_eq!(run(Retry::retries(4), &[MOVING; 4]).await, (Ok(()), vec![0, 1, 3, 6, 9]));
+    assert_eq!(run(Retry::retries(1), &[MOVING; 4]).await, (Err(MOVING), vec![0, 1]));
+    assert_eq!(run(Retry::retries(0), &[MOVING]).await, (Err(MOVING), vec![0]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_call_that_may_have_run_is_repeated_only_if_it_is_idempotent() {
-    assert_eq!(run(Retry::attempts(5), &[LOST]).await, (Err(LOST), vec![0]));
-    assert_eq!(run(Retry::attempts(5).idempotent(), &[LOST]).await, (Ok(()), vec![0, 1]));
+    assert_eq!(run(Retry::retries(4), &[LOST]).await, (Err(LOST), vec![0]));
+    assert_eq!(run(Retry::retries(4).idempotent(), &[LOST]).await, (Ok(()), vec![0, 1]));
 }
 
 /// E-2.
 #[tokio::test(start_paused = true)]
 async fn a_permanent_refusal_does_not_hide_an_attempt_that_may_have_run() {
-    let retry = Retry::attempts(5).idempotent();
+    let retry = Retry::retries(4).idempotent();
     assert_eq!(run(retry, &[STOPPED]).await, (Err(STOPPED), vec![0]));
     assert_eq!(run(retry, &[LOST, STOPPED]).await, (Err(LOST), vec![0, 1]));
 }

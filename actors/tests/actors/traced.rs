@@ -214,7 +214,7 @@ async fn a_message_that_is_not_handled_keeps_no_span_open() {
     }
     assert_eq!(seen.open(), ["request"], "kept by the one that waits");
     let late = tracing::Instrument::instrument(
-        target.call(Msg::Ask).within(std::time::Duration::from_millis(20)).into_future(),
+        target.call(Msg::Ask).timeout(std::time::Duration::from_millis(20)).into_future(),
         info_span!("late"),
     );
     assert_eq!(late.await, Err(CallError::Rejected(Why::Expired)));

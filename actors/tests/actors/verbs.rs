@@ -99,7 +99,7 @@ async fn a_send_gives_the_message_back_at_its_deadline() {
     let (target, _events) = puppet(&engine(), 1).await;
     let _over = busy(&target).await;
     target.cast(Msg::Note(1)).unwrap();
-    let refused = target.send(Msg::Note(2)).within(Duration::from_millis(1)).await.unwrap_err();
+    let refused = target.send(Msg::Note(2)).timeout(Duration::from_millis(1)).await.unwrap_err();
     assert_eq!(refused.why, Why::Full);
     assert!(matches!(refused.message, Msg::Note(2)));
 }
@@ -126,9 +126,9 @@ async fn a_send_dropped_while_it_waits_leaves_nothing() {
 #[tokio::test]
 async fn the_longest_wait_is_a_wait_and_not_a_panic() {
     let (target, mut events) = puppet(&engine(), 1).await;
-    target.send(Msg::Note(1)).within(Duration::MAX).await.unwrap();
+    target.send(Msg::Note(1)).timeout(Duration::MAX).await.unwrap();
     assert_eq!(next(&mut events).await, Event::Note(1));
-    assert_eq!(target.call(Msg::Ask).within(Duration::MAX).await, Ok(1));
+    assert_eq!(target.call(Msg::Ask).timeout(Duration::MAX).await, Ok(1));
 }
 
 #[tokio::test]

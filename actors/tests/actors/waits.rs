@@ -44,7 +44,7 @@ impl Actor for Asker {
         _: &mut Context<Self>,
     ) -> Result<(), Fault> {
         for _ in 0..times {
-            assert!(self.0.call(|question| question).within(WAIT).await.is_err());
+            assert!(self.0.call(|question| question).timeout(WAIT).await.is_err());
         }
         done.send(());
         Ok(())
@@ -67,7 +67,7 @@ async fn waits_on_a_thread_of_its_own_end_time_after_time() {
         let engine = Engine::new(origin, Handle::current());
         let asker = asker(&engine, Spec::on_thread).await;
         asked
-            .push(tokio::spawn(async move { asker.call(|done| (6, done)).within(PATIENCE).await }));
+            .push(tokio::spawn(async move { asker.call(|done| (6, done)).timeout(PATIENCE).await }));
     }
     for asked in asked {
         assert_eq!(asked.await.unwrap(), Ok(()));
@@ -89,7 +89,7 @@ fn waits_beside_a_busy_runtime_end_in_time() {
         released.recv().unwrap();
     });
     is_busy.recv().unwrap();
-    let asked = calm.block_on(asker.call(|done| (3, done)).within(PATIENCE));
+    let asked = calm.block_on(asker.call(|done| (3, done)).timeout(PATIENCE));
     release.send(()).unwrap();
     assert_eq!(asked, Ok(()));
 }

@@ -289,12 +289,12 @@ async fn a_call_waits_for_its_lane_and_is_rejected_at_its_deadline() {
     let (target, _seen) = sum(&there).await;
     let target = here.refer(&there, &target);
     here.refusal.send_replace(Some(Why::NoCredit));
-    let answer = target.call(Far::Get).within(Duration::from_millis(5)).await;
+    let answer = target.call(Far::Get).timeout(Duration::from_millis(5)).await;
     assert!(matches!(answer, Err(CallError::Rejected(_))), "{answer:?}");
     assert_eq!(here.pending_calls(), 0);
     let waiting = tokio::spawn({
         let target = target.clone();
-        async move { target.call(Far::Get).within(Duration::from_secs(60)).await }
+        async move { target.call(Far::Get).timeout(Duration::from_secs(60)).await }
     });
     while here.pending_calls() == 0 {
         tokio::task::yield_now().await;
@@ -355,7 +355,7 @@ async fn a_message_that_finds_a_full_mailbox_answers_rejected() {
     let remote = here.refer(&there, &target);
     let blocked = tokio::spawn({
         let remote = remote.clone();
-        async move { remote.call(Far::Block).within(Duration::from_secs(60)).await }
+        async move { remote.call(Far::Block).timeout(Duration::from_secs(60)).await }
     });
     next(&mut begun).await;
     while target.cast(Far::Add(1)).is_ok() {}
@@ -375,7 +375,7 @@ async fn a_queued_message_of_another_node_answers_rejected_when_its_actor_ends()
     let remote = here.refer(&there, &target);
     let call = |request: fn(Reply<u32>) -> Far| {
         let remote = remote.clone();
-        tokio::spawn(async move { remote.call(request).within(Duration::from_secs(60)).await })
+        tokio::spawn(async move { remote.call(request).timeout(Duration::from_secs(60)).await })
     };
     let blocked = call(Far::Block);
     next(&mut begun).await;

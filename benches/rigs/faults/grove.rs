@@ -134,7 +134,7 @@ async fn watch(child: ActorRef<TwinMsg>, falls: Arc<AtomicU64>) {
     let mut interval = tokio::time::interval(ASK_EVERY);
     loop {
         interval.tick().await;
-        if let Ok(epoch) = child.call(TwinMsg::Ask).within(ANSWER_WITHIN).await {
+        if let Ok(epoch) = child.call(TwinMsg::Ask).timeout(ANSWER_WITHIN).await {
             falls.fetch_add(u64::from(epoch < latest), Ordering::Relaxed);
             latest = latest.max(epoch);
         }

@@ -153,7 +153,7 @@ impl Loads {
             }
             let (mark, began) = (own.mark.load(Ordering::SeqCst), own.pulse.now());
             self.count(&own.sent);
-            let ask = echo.call(|reply| EchoMsg::Ask(number + 1, reply)).within(CALL_DEADLINE);
+            let ask = echo.call(|reply| EchoMsg::Ask(number + 1, reply)).timeout(CALL_DEADLINE);
             let outcome = ask.await;
             if own.pulse.now().saturating_sub(began) > CALL_DEADLINE + LATE {
                 self.count(&own.late);

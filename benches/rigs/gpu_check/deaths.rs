@@ -108,12 +108,12 @@ async fn kills(node: &Node, share: DeviceShare) -> Result<f64, Box<dyn Error>> {
     let owner = tree.child::<OwnerMsg>("owner").ok_or("no owner")?;
     let mut worst = Duration::ZERO;
     for _ in 0..KILLS {
-        let number = owner.call(OwnerMsg::Process).within(Duration::from_secs(60)).await?;
+        let number = owner.call(OwnerMsg::Process).timeout(Duration::from_secs(60)).await?;
         owner.call(OwnerMsg::Work).await?;
         kill_process(Pid::from_raw(number).ok_or("no process")?, Signal::KILL)?;
         let clock = Instant::now();
         // What was asked before the node knew is lost.
-        while owner.call(OwnerMsg::Process).within(Duration::from_secs(60)).await.is_err() {}
+        while owner.call(OwnerMsg::Process).timeout(Duration::from_secs(60)).await.is_err() {}
         worst = worst.max(clock.elapsed());
     }
     tree.stop(Duration::from_secs(5)).await;

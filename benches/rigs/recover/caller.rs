@@ -13,7 +13,7 @@ pub const TREE: &str = "shards";
 pub const SHARDS: usize = 64;
 const PAUSE: Duration = Duration::from_millis(5);
 /// Calls that were on their way to a dying node are repeated.
-const RETRY: Retry = Retry::attempts(400).backoff(PAUSE, PAUSE).idempotent();
+const RETRY: Retry = Retry::retries(399).backoff(PAUSE, PAUSE).idempotent();
 
 pub struct Caller(Vec<ActorRef<EchoMsg>>);
 kind!(Caller = "recover.caller");

@@ -99,7 +99,7 @@ impl Cluster {
     async fn start() -> Result<Self, CrewError> {
         let crew = Crew::start(NODES + 1).await?;
         let founder = crew.first.spawn(Caller::spec(Vec::new()).anywhere()).await?;
-        founder.call(CallerMsg::StartTree).within(PATIENCE).await?;
+        founder.call(CallerMsg::StartTree).timeout(PATIENCE).await?;
         let tree = crew.first.cluster_tree(TREE);
         let mut shards = Vec::new();
         for number in 0..SHARDS {
@@ -141,7 +141,7 @@ impl Cluster {
     async fn call_all(&self) -> Result<Duration, CrewError> {
         let began = Instant::now();
         let calls =
-            self.callers.values().map(|caller| caller.call(CallerMsg::CallAll).within(PATIENCE));
+            self.callers.values().map(|caller| caller.call(CallerMsg::CallAll).timeout(PATIENCE));
         for answered in try_join_all(calls).await? {
             answered.map_err(|why| CrewError::Other(format!("a shard did not answer: {why}")))?;
         }

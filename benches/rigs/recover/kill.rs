@@ -105,7 +105,7 @@ async fn filled(tree: &Tree) -> Result<(NodeId, Vec<ActorRef<KeeperMsg>>), CrewE
 /// Returns the state of a later run than the first, as soon as one answers.
 async fn state_again(actor: &ActorRef<KeeperMsg>, since: Instant) -> Option<ByteBuf> {
     while since.elapsed() < PATIENCE {
-        match actor.call(KeeperMsg::Show).within(CALL).await {
+        match actor.call(KeeperMsg::Show).timeout(CALL).await {
             Ok((epoch, state)) if epoch > Epoch(1) => return Some(state),
             // It was not there yet, or the call was lost with the node.
             _ => tokio::task::yield_now().await,

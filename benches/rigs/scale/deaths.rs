@@ -13,7 +13,7 @@ pub struct Deaths(Mutex<Option<SystemTime>>);
 
 impl Deaths {
     pub fn latest(node: &Node) -> Option<SystemTime> {
-        *node.service::<Self>()?.0.lock().ok()?
+        *node.extension::<Self>()?.0.lock().ok()?
     }
 }
 

@@ -128,15 +128,9 @@ impl NodeBuilder {
 
     /// Reads the node's secret key from a file that only its owner can read; the file is created if
     /// it does not exist. Without an identity file, the key lasts only as long as the node.
-    #[doc(alias = "identity")]
     pub fn key_file(mut self, file: impl AsRef<Path>) -> Self {
         self.identity_file = Some(file.as_ref().to_owned());
         self
-    }
-
-    #[doc(hidden)]
-    pub fn identity(self, file: impl AsRef<Path>) -> Self {
-        self.key_file(file)
     }
 
     /// Uses this secret key.
@@ -147,15 +141,9 @@ impl NodeBuilder {
 
     /// Reads the keys of the members from a file with one key per line. Frames from other peers are
     /// never decoded.
-    #[doc(alias = "membership")]
     pub fn allowlist_file(mut self, file: impl AsRef<Path>) -> Self {
         self.members_file = Some(file.as_ref().to_owned());
         self
-    }
-
-    #[doc(hidden)]
-    pub fn membership(self, file: impl AsRef<Path>) -> Self {
-        self.allowlist_file(file)
     }
 
     /// Presents the certificate in this file, which `mobula admit` has issued for this node's key,

@@ -159,14 +159,6 @@ pub use trees::requests::TreeStatus;
 #[cfg(feature = "net")]
 pub use trees::retained::RetainedState;
 
-// The names of earlier releases.
-#[cfg(feature = "net")]
-#[doc(hidden)]
-pub use self::{
-    extension as hooks, extension as journal_hooks,
-    extension::{Extension as Service, ExtensionStatus as ServiceStatus},
-};
-
 /// A running node. Cloning is cheap; all clones refer to the same node.
 ///
 /// A node must be created inside a tokio runtime, on which its actors run. Dropping the last clone,

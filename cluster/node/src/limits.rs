@@ -28,7 +28,7 @@ pub use crate::routing::children::{CHILDREN_MAX, WAITING_MAX};
 pub use crate::routing::credit::{CREDIT_LINES_MAX, CREDIT_START, CREDIT_WINDOW_MAX};
 pub use crate::routing::roots::ORPHAN_GRACE;
 pub use crate::routing::routes::ROUTES_MAX;
-pub use crate::routing::shapes::{NAME_BYTES_MAX, PROTOCOLS_MAX, SHAPES_BYTES_MAX};
+pub use crate::routing::shapes::{NAME_BYTES_MAX, PROTOCOLS_MAX};
 pub use crate::routing::successors::SUCCESSION_TIMEOUT;
 pub use crate::supervised::{SUPERVISED_PERIOD, SUPERVISED_RESTARTS};
 pub use crate::topics::limits::{

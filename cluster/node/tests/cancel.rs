@@ -68,7 +68,7 @@ impl Scene {
     }
 
     async fn call(&mut self, to: usize) -> (Call<Msg, u8>, Reply<u8>) {
-        let mut call = self.probe(0, to).await.call(Msg::Call).within(HOUR);
+        let mut call = self.probe(0, to).await.call(Msg::Call).timeout(HOUR);
         let Msg::Call(reply) = self.receive(&mut call).await else { panic!("no call") };
         assert!(!reply.is_abandoned() && reply.abandoned().now_or_never().is_none());
         (call, reply)
@@ -82,10 +82,10 @@ impl Scene {
 
     /// Opens a stream, and uses up the replies that its request came with.
     async fn stream(&mut self, to: usize) -> (mobula_actors::ReplyStream<u8>, StreamSender<u8>) {
-        let mut stream = self.probe(0, to).await.stream(Msg::Stream).within(HOUR);
+        let mut stream = self.probe(0, to).await.stream(Msg::Stream).timeout(HOUR);
         let Msg::Stream(mut sender) = self.receive(stream.next()).await else { panic!("a call") };
         for item in 0..40 {
-            sender.send(item).within(PATIENCE).await.unwrap();
+            sender.send(item).timeout(PATIENCE).await.unwrap();
             assert_eq!(stream.next().await, Some(Ok(item)));
         }
         (stream, sender)

@@ -99,7 +99,7 @@ async fn host(seed: &Node) -> Node {
 }
 
 async fn try_save(node: &Node, key: &str, text: &str) -> Result<String, CallError> {
-    node.keyed::<Note>(key).call(|reply| NoteMsg::Save(text.into(), reply)).within(PATIENCE).await
+    node.keyed::<Note>(key).call(|reply| NoteMsg::Save(text.into(), reply)).timeout(PATIENCE).await
 }
 
 async fn save(node: &Node, key: impl ToString, text: &str) -> String {
@@ -222,7 +222,7 @@ async fn an_idle_actor_sleeps_and_wakes_with_all_messages_in_order() {
     for word in &words {
         node.keyed::<Note>("anna")
             .send(NoteMsg::Append(word.clone()))
-            .within(PATIENCE)
+            .timeout(PATIENCE)
             .await
             .unwrap();
     }
@@ -268,7 +268,7 @@ async fn a_reference_that_was_sent_to_another_node_outlives_its_sender() {
     let first = host(&client).await;
     save(&client, "ben", "kept").await;
     let refer = client.keyed::<Note>("anna").call(|reply| NoteMsg::Refer("ben".into(), reply));
-    let ben = refer.within(PATIENCE).await.unwrap();
+    let ben = refer.timeout(PATIENCE).await.unwrap();
     assert_eq!(ben, client.keyed::<Note>("ben"));
     let second = host(&client).await;
     settled(&[&first, &second]).await;

@@ -7,7 +7,7 @@ scratch=$(mktemp -d)
 trap 'rm -r "$scratch"' EXIT
 
 if command -v kubernetes-validate >/dev/null; then
-    "$1" manifest no shop:1.0 --max-replicas 5 --gpus 1 --http-port 8000 --env A=b \
+    "$1" manifest no shop:1.0 --max-nodes 5 --gpus 1 --http-port 8000 --env A=b \
         --state "$scratch/state" -- --note 'a: "b" #c' >"$scratch/all.yaml"
     "$1" manifest -f "$(dirname "$0")/../../../tests/kubernetes/cluster.toml" --state "$scratch/state" >"$scratch/file.yaml"
     kubernetes-validate --strict "$scratch/all.yaml" "$scratch/file.yaml"

@@ -61,6 +61,6 @@ pub use mobula_http::{
     Closing, Endless, HttpError, Limits, ListenError, Listener, Metrics, Server, axum,
 };
 pub use service::{Service, ServiceBuilder};
-pub use serving::{ServiceTable, Serving};
+pub use serving::Serving;
 #[cfg(feature = "proxy")]
 pub use sidecar::{ProxyMsg, ServerCommand, Sidecar};

@@ -37,9 +37,6 @@ pub struct Serving {
 
 type Describe = dyn Fn(&[Member]) -> Option<Snapshot> + Send;
 
-/// Another name for [`Serving`].
-pub type ServiceTable = Serving;
-
 /// Announces a replica on the receiving node that is replaced if that node is drained.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Movable(pub(crate) ActorId, pub(crate) Reply<()>);

@@ -52,14 +52,8 @@ impl<T: Wire> Promise<T> {
     ///
     /// # Errors
     /// Returns [`TaskError::Deadline`], or the error of the task.
-    #[doc(alias = "within")]
     pub async fn timeout(self, timeout: Duration) -> Result<T, TaskError> {
         tokio::time::timeout(timeout, self).await.unwrap_or(Err(TaskError::Deadline(timeout)))
-    }
-
-    #[doc(hidden)]
-    pub async fn within(self, timeout: Duration) -> Result<T, TaskError> {
-        self.timeout(timeout).await
     }
 
     pub(crate) fn direct(

@@ -53,14 +53,8 @@ impl<A: Parameters, T: Wire> Run<'_, A, T> {
     ///
     /// # Errors
     /// Returns [`TaskError::Deadline`], or the error of the task.
-    #[doc(alias = "within")]
     pub async fn timeout(self, timeout: Duration) -> Result<T, TaskError> {
         self.here().timeout(timeout).await
-    }
-
-    #[doc(hidden)]
-    pub async fn within(self, timeout: Duration) -> Result<T, TaskError> {
-        self.timeout(timeout).await
     }
 
     pub(crate) fn start(self, place: Place) -> Promise<T> {

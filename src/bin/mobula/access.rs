@@ -130,18 +130,12 @@ struct RightsArgs {
     /// The most cores for its actors on each node, such as 0.5.
     #[arg(long, value_name = "CORES", value_parser = thousandths)]
     cpus: Option<u64>,
-    /// The same in thousandths of a core.
-    #[arg(long, value_name = "MILLI", conflicts_with = "cpus", hide = true)]
-    cpu_milli: Option<u64>,
     /// Memory limit for its actors on each node, such as 4GiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory: Option<u64>,
     /// The most GPUs for its actors on each node, such as 0.5.
     #[arg(long, value_name = "GPUS", value_parser = thousandths)]
     gpus: Option<u64>,
-    /// The same in thousandths of a GPU.
-    #[arg(long, value_name = "MILLI", conflicts_with = "gpus", hide = true)]
-    gpu_milli: Option<u64>,
     /// Device memory limit for its actors on each node, such as 4GiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     vram: Option<u64>,
@@ -170,9 +164,9 @@ impl RightsArgs {
             None => rights,
         };
         Ok(rights.caps(Caps {
-            cpu_milli: self.cpus.or(self.cpu_milli),
+            cpu_milli: self.cpus,
             memory_bytes: self.memory,
-            gpu_milli: self.gpus.or(self.gpu_milli),
+            gpu_milli: self.gpus,
             vram_bytes: self.vram,
             actors: self.actors,
         }))

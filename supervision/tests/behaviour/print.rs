@@ -11,7 +11,7 @@ use crate::probe::{Begin, Bench, Part, Probe, ProbeMsg, child, secs};
 async fn a_tree_is_printed_line_by_line_with_what_became_of_each_child() {
     let mut bench = Bench::new();
     let begin = |epoch| if epoch < 3 { Begin::Up } else { Begin::Hang };
-    let rates = bench.beginning("rates", begin).start_within(secs(3_600));
+    let rates = bench.beginning("rates", begin).start_timeout(secs(3_600));
     let pricing = bench.spec_of(Strategy::RestForOne).child("quotes", bench.probe("quotes"));
     let spec = bench.spec().child("intake", bench.probe("intake"));
     let spec = spec.supervisor("pricing", pricing.child("rates", rates));

@@ -42,7 +42,7 @@ async fn the_mailbox_survives_a_restart_and_the_message_that_ended_the_run_is_no
 async fn a_restart_that_takes_too_long_is_killed_and_the_mailbox_waits_for_the_next() {
     let mut bench = Bench::new();
     let begin = |epoch| if epoch == 2 { Begin::Hang } else { Begin::Up };
-    let spec = bench.spec().child("a", bench.beginning("a", begin).start_within(secs(2)));
+    let spec = bench.spec().child("a", bench.beginning("a", begin).start_timeout(secs(2)));
     let tree = bench.supervise(spec).await.unwrap();
     let a = child(&tree, "a");
     assert_eq!(bench.started("a").await, 1);

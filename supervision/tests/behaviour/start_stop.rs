@@ -9,7 +9,7 @@ use crate::probe::{Begin, Bench, Finish, get, secs};
 #[tokio::test(start_paused = true)]
 async fn a_start_that_hangs_fails_after_its_timeout() {
     let bench = Bench::new();
-    let hangs = bench.beginning("a", |_| Begin::Hang).start_within(secs(7));
+    let hangs = bench.beginning("a", |_| Begin::Hang).start_timeout(secs(7));
     let begun = Instant::now();
     let error = bench.supervise(bench.spec().child("a", hangs)).await.unwrap_err();
     assert_eq!(begun.elapsed().as_secs(), 7);
@@ -37,7 +37,7 @@ async fn a_tree_that_is_not_stopped_in_its_time_is_killed() {
 async fn a_start_under_way_is_called_off_by_a_stop() {
     let bench = Bench::new();
     let tree = bench.supervise(bench.spec().child("a", bench.probe("a"))).await.unwrap();
-    let hangs = bench.beginning("b", |_| Begin::Hang).start_within(secs(3_600));
+    let hangs = bench.beginning("b", |_| Begin::Hang).start_timeout(secs(3_600));
     let spawn = tokio::spawn({
         let tree = tree.clone();
         async move { tree.spawn("b", hangs).await }
@@ -54,7 +54,7 @@ async fn a_start_under_way_is_called_off_by_a_stop() {
 #[tokio::test(start_paused = true)]
 async fn a_start_of_a_tree_that_is_dropped_leaves_nothing_running() {
     let bench = Bench::new();
-    let hangs = bench.beginning("b", |_| Begin::Hang).start_within(secs(3_600));
+    let hangs = bench.beginning("b", |_| Begin::Hang).start_timeout(secs(3_600));
     let spec = bench.spec().child("a", bench.probe("a")).child("b", hangs);
     assert!(tokio::time::timeout(secs(1), bench.supervise(spec)).await.is_err());
     // The kill takes effect in the tasks that it reaches.

@@ -31,25 +31,25 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The flags with which a client finds its cluster, and proves that it is a member.
 #[derive(Clone, Debug, Default, Args)]
-#[command(next_help_heading = "Cluster", group = ArgGroup::new("nodes").multiple(true))]
+#[command(next_help_heading = "Cluster")]
 pub struct ConnectArgs {
     /// The state directory of `mobula run`, `up` or `manifest`. By default MOBULA_INVITATION is used, or else .mobula.
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
     /// The address of a node, such as 10.0.0.1:7000. By default those in the state directory.
-    #[arg(long, group = "nodes")]
+    #[arg(long)]
     address: Vec<String>,
     /// The local end of `kubectl port-forward POD 7000`. By default MOBULA_VIA, or 7000 beside a manifest.
-    #[arg(long, value_name = "PORT", conflicts_with = "nodes")]
+    #[arg(long, value_name = "PORT", conflicts_with = "address")]
     via: Option<String>,
     /// A secret key that no running node or command uses. By default one is made and admitted.
-    #[arg(long, value_name = "FILE", requires_all = ["nodes", "membership"])]
+    #[arg(long, value_name = "FILE", requires_all = ["address", "membership"])]
     key: Option<PathBuf>,
     /// The certificate for that key.
     #[arg(long, value_name = "FILE", group = "membership", requires = "key")]
     certificate: Option<PathBuf>,
     /// The allowlist, in a cluster without certificates.
-    #[arg(long, alias = "members", value_name = "FILE", group = "membership", requires = "key")]
+    #[arg(long, value_name = "FILE", group = "membership", requires = "key")]
     allowlist: Option<PathBuf>,
     /// The revocation list, as written by `mobula revoke`.
     #[arg(long, value_name = "FILE", conflicts_with = "allowlist", requires = "key")]
@@ -59,13 +59,10 @@ pub struct ConnectArgs {
 /// The flags of a subcommand that asks a cluster one question.
 #[derive(Clone, Debug, Args)]
 #[command(group = ArgGroup::new("some_cluster")
-    .args(["addresses", "address", "state"])
+    .args(["address", "state"])
     .multiple(true)
     .required(!has_default_cluster()))]
 pub struct ObserveArgs {
-    /// The same as --address, together with --key.
-    #[arg(value_name = "ADDRESS", group = "nodes", requires = "key", conflicts_with = "state")]
-    addresses: Vec<String>,
     /// Time to wait for replies, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=600))]
     timeout: u64,
@@ -154,9 +151,7 @@ impl ObserveArgs {
     ///
     /// Fails if the key file does not exist, or if the state directory has no cluster.
     pub fn builder(&self) -> Result<NodeBuilder, String> {
-        let mut cluster = self.cluster.clone();
-        cluster.address.extend(self.addresses.iter().cloned());
-        cluster.builder(Rights::of([Verb::Members]))
+        self.cluster.builder(Rights::of([Verb::Members]))
     }
 
     /// Connects as an observer and runs `query` with the timeout, blocking the calling thread.

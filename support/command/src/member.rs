@@ -35,7 +35,7 @@ pub struct MemberArgs {
     #[arg(long, value_name = "FILE")]
     certificate: Option<PathBuf>,
     /// The allowlist, in a cluster without certificates.
-    #[arg(long, alias = "members", value_name = "FILE", conflicts_with = "certificate")]
+    #[arg(long, value_name = "FILE", conflicts_with = "certificate")]
     allowlist: Option<PathBuf>,
     /// The revocation list, as written by `mobula revoke`.
     #[arg(long, value_name = "FILE", conflicts_with = "allowlist")]

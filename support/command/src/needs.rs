@@ -15,7 +15,7 @@ use crate::values::{amount, gpu_share, size};
 #[serde(deny_unknown_fields)]
 pub struct Needs {
     /// The cores to reserve, such as 0.5.
-    #[arg(long, alias = "cpu", value_name = "CORES", default_value_t = 0.0, value_parser = amount.map(f64::from))]
+    #[arg(long, value_name = "CORES", default_value_t = 0.0, value_parser = amount.map(f64::from))]
     cpus: f64,
     /// The GPUs to reserve: a share of one, such as 0.5, or a whole number. The process sees only these.
     #[arg(long, value_name = "GPUS", default_value_t = 0.0, value_parser = gpu_share.map(f64::from))]

@@ -33,7 +33,7 @@ async fn casts_wait_for_a_new_owner_to_which_the_sender_cannot_connect_yet() {
     eventually(async || directory.view().hosts.len() == 2).await;
 
     let casts = accounts.iter().map(async |account| {
-        account.send(LedgerMsg::Book(Entry::default())).within(PATIENCE).await.unwrap();
+        account.send(LedgerMsg::Book(Entry::default())).timeout(PATIENCE).await.unwrap();
     });
     let outage = async {
         tokio::time::sleep(DEADLINE_DEFAULT + Duration::from_secs(1)).await;

@@ -92,7 +92,7 @@ async fn read(room: &ActorRef<RoomMsg>) -> (NodeId, Vec<u32>, Vec<ActorRef<RoomM
 async fn say(rooms: &[ActorRef<RoomMsg>], lines: std::ops::Range<u32>) {
     for line in lines {
         for room in rooms {
-            room.send(RoomMsg::Say(line)).within(PATIENCE).await.unwrap();
+            room.send(RoomMsg::Say(line)).timeout(PATIENCE).await.unwrap();
         }
     }
 }
@@ -162,7 +162,7 @@ async fn an_actor_whose_checkpoint_fails_neither_sleeps_nor_moves_until_it_has_o
     let first = cluster.add(&program).await;
     let spoiled = rooms(&first, "spoiled");
     for room in &spoiled {
-        room.send(RoomMsg::Spoil).within(PATIENCE).await.unwrap();
+        room.send(RoomMsg::Spoil).timeout(PATIENCE).await.unwrap();
     }
     say(&spoiled, 0..3).await;
     let second = cluster.add(&program).await;

@@ -90,7 +90,6 @@ async fn arguments_that_were_stored_as_a_tuple_or_with_names_are_read() {
     let tuple = b"\x24\x02\0\0\0\x04\xf4\x03\x04\x64";
     let fields = b"\x26\x02\0\0\0\x27\x04base\x04\xf4\x03\x27\x06per_km\x04\x64";
     assert_eq!(stored::names(&written()), Some(&fields[..]));
-    assert_eq!(stored::names(&stored::without_argument_names(written())), Some(&tuple[..]));
 
     for (version, value) in [(1, &tuple[..]), (2, &fields[..])] {
         let bytes = [&[0xff; 20][..], b"mobula", &[version], &[0; 8], value].concat();

@@ -180,7 +180,7 @@ impl Sender<'_> {
                 let accepted = self
                     .account
                     .send(LedgerMsg::Book(self.entry(&mut sent)))
-                    .within(PATIENCE)
+                    .timeout(PATIENCE)
                     .await;
                 self.expect(accepted.map_err(|refused| refused.why.to_string()));
             }

@@ -98,7 +98,7 @@ impl DiskSpaceNode for Node {
     async fn free_disk_bytes(&self) -> BTreeMap<NodeId, u64> {
         let mut free = BTreeMap::new();
         for member in self.members().iter().filter(|member| member.standing != Standing::Gone) {
-            let Some(disk) = self.service_on::<DiskSpace>(member.node) else { continue };
+            let Some(disk) = self.extension_on::<DiskSpace>(member.node) else { continue };
             if let Ok(Ok(bytes)) = disk.call(DiskSpaceMsg::Free).await {
                 free.insert(member.node, bytes);
             }

@@ -38,7 +38,7 @@ async fn the_counter_counts_on_another_node_with_keys_and_members_in_files() {
     std::fs::write(&members, list).unwrap();
 
     let [a, b] = keys.map(|key| {
-        let builder = Node::builder().identity(key).membership(&members);
+        let builder = Node::builder().key_file(key).allowlist_file(&members);
         builder.listen("/ip4/127.0.0.1/tcp/0").host::<Counter>()
     });
     let a = a.start().await.unwrap();
@@ -79,7 +79,7 @@ async fn a_supervised_counter_comes_back_under_the_same_reference() {
     assert_eq!(add_twice(&counter).await.unwrap(), 17);
     counter.kill();
     // The kill overtakes what is cast after it; the next run answers, from its first arguments.
-    assert_eq!(counter.call(CounterMsg::Get).within(PATIENCE).await, Ok(7));
+    assert_eq!(counter.call(CounterMsg::Get).timeout(PATIENCE).await, Ok(7));
     node.stop().await;
 }
 

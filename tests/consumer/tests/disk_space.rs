@@ -39,16 +39,16 @@ async fn every_node_tells_its_free_disk_space() {
     assert!(free.values().all(|bytes| *bytes > 0), "{free:?}");
 
     // Without the right to it a node gets no answer, and reads which right is missing.
-    let refused = second.service_on::<DiskSpace>(first.id().unwrap()).unwrap();
+    let refused = second.extension_on::<DiskSpace>(first.id().unwrap()).unwrap();
     let refused = refused.call(DiskSpaceMsg::Free).await.unwrap_err();
     assert!(matches!(refused, CallError::Rejected(Why::Denied(_))), "{refused}");
 
     let observer = member(&key, Rights::all()).join(first.addresses()).observe(PATIENCE).await;
-    let seen = observer.unwrap().service::<DiskSpace>(PATIENCE).await.unwrap();
+    let seen = observer.unwrap().extension::<DiskSpace>(PATIENCE).await.unwrap();
     assert_eq!(seen.nodes.keys().copied().collect::<Vec<_>>(), with_service);
     assert!(seen.nodes.values().all(Option::is_some) && seen.silent.is_empty());
 
-    let service = first.service::<DiskSpace>().unwrap();
+    let service = first.extension::<DiskSpace>().unwrap();
     second.stop().await;
     let gone = |members: &[Member]| members.iter().any(|m| m.standing == Standing::Gone);
     assert!(first.until(PATIENCE, gone).await);

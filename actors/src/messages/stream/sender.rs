@@ -153,15 +153,9 @@ pub struct SendItem<'a, T> {
 
 impl<T: Send + 'static> SendItem<'_, T> {
     /// Sets the timeout (default 5 s, at most [`DEADLINE_MAX`]).
-    #[doc(alias = "within")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout.min(DEADLINE_MAX);
         self
-    }
-
-    #[doc(hidden)]
-    pub fn within(self, timeout: Duration) -> Self {
-        self.timeout(timeout)
     }
 
     fn is_late(&mut self, cx: &mut Context<'_>) -> bool {

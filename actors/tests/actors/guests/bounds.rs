@@ -61,7 +61,7 @@ async fn messages_inside_ractor_do_not_make_room_for_others() {
 async fn calls_that_expire_in_the_mailbox_of_a_guest_are_not_run() {
     let (guest, mut events) = subject(&engine(), 4).await;
     let over = busy(&guest).await;
-    let call = guest.call(|reply| Msg::NoteAsk(1, reply)).within(Duration::from_millis(20));
+    let call = guest.call(|reply| Msg::NoteAsk(1, reply)).timeout(Duration::from_millis(20));
     assert_eq!(call.await, Err(CallError::Unknown(Lost::Deadline)));
     tokio::time::advance(Duration::from_millis(10)).await;
     drop(over);

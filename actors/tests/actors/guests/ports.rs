@@ -25,7 +25,7 @@ async fn a_port_that_is_dropped_answers_at_once_that_the_call_may_have_run() {
 async fn an_answer_that_comes_too_late_is_dropped() {
     let (guest, _events) = subject(&engine(), 4).await;
     let me = inside(&guest).await;
-    let kept = guest.call(Msg::Keep).within(Duration::from_millis(1)).await;
+    let kept = guest.call(Msg::Keep).timeout(Duration::from_millis(1)).await;
     assert_eq!(kept, Err(CallError::Unknown(Lost::Deadline)));
     me.stop(None);
     soon(me.wait(None)).await.unwrap();

@@ -116,7 +116,7 @@ async fn a_guest_takes_its_own_messages_and_answers_its_own_ports() {
     assert_eq!(soon(withdraw("ann", 4)).await, Ok(Ok(2)));
     assert_eq!(soon(withdraw("ann", 4)).await, Ok(Err("ann has 2".into())));
     let audit = bank.call(|reply| Banking::Audit(guest::port(reply)));
-    assert_eq!(audit.within(Duration::from_secs(10)).await, Ok(9));
+    assert_eq!(audit.timeout(Duration::from_secs(10)).await, Ok(9));
 }
 
 /// Throws darts and stops with its hits as its state.

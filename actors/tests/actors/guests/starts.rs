@@ -18,7 +18,7 @@ async fn refused(mut subject: Subject) -> SpawnError {
         told.lock().unwrap().send(me.clone())?;
         inner(me)
     });
-    let spec = subject.spec().start_within(Duration::from_millis(50));
+    let spec = subject.spec().start_timeout(Duration::from_millis(50));
     let error = engine().spawn(spec).await.unwrap_err();
     let me = heard.recv().unwrap();
     soon(me.wait(None)).await.unwrap();

@@ -49,7 +49,7 @@ pub(crate) fn node(folder: &Path, number: usize) -> Outcome<()> {
         .filter(|it| *it != number)
         .filter_map(|it| fs::read_to_string(file(it, "address")).ok());
     let builder = Node::builder()
-        .identity(file(number, "key"))
+        .key_file(file(number, "key"))
         .members(members)
         .listen("127.0.0.1:0")
         .join(seeds);

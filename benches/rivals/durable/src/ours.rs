@@ -106,7 +106,7 @@ pub(crate) async fn restart(file: &str) -> Outcome<Vec<Sample>> {
 /// Lets the node come to rest, and then counts what it does.
 async fn report_idle(node: &Node) -> Outcome<()> {
     const WINDOW: Duration = Duration::from_secs(10);
-    let durable = node.service::<Durable>().ok_or("the node has no journal")?;
+    let durable = node.extension::<Durable>().ok_or("the node has no journal")?;
     tokio::time::sleep(WINDOW).await;
     let before = durable.status().await.requests;
     tokio::time::sleep(WINDOW).await;
@@ -137,6 +137,6 @@ async fn start(location: &str) -> Outcome<Node> {
 async fn append(node: Node, key: i64, earlier: i64) -> Outcome<()> {
     let call =
         node.entity::<Log>(key.to_string()).call(|reply| Append("x".repeat(EVENT_BYTES), reply));
-    assert_eq!(call.within(Duration::from_secs(60)).await?, earlier);
+    assert_eq!(call.timeout(Duration::from_secs(60)).await?, earlier);
     Ok(())
 }

@@ -43,10 +43,10 @@ pub(super) async fn get(scale: &Scale) -> Outcome<Sample> {
     let mut shop = open(false)?;
     let (_node, seller) = enter(false, shop.said()?).await?;
     let bytes = scale.object_bytes as u64;
-    drop(seller.call(|reply| Msg::Put(bytes, reply)).within(PATIENCE).await?);
+    drop(seller.call(|reply| Msg::Put(bytes, reply)).timeout(PATIENCE).await?);
     let mut times = Vec::new();
     for _ in 0..scale.gets {
-        let object = seller.call(Msg::Again).within(PATIENCE).await?;
+        let object = seller.call(Msg::Again).timeout(PATIENCE).await?;
         let clock = Instant::now();
         let got = object.get().await?;
         times.push(clock.elapsed().as_secs_f64() * 1e6);
@@ -65,9 +65,9 @@ pub(super) async fn transfer(scale: &Scale) -> Outcome<Sample> {
     // The first one brings the pages.
     for _ in 0..2 {
         let put = |reply| Msg::Put(scale.transfer_bytes, reply);
-        let object = seller.call(put).within(PATIENCE).await?;
+        let object = seller.call(put).timeout(PATIENCE).await?;
         let clock = Instant::now();
-        let got = object.get().within(PATIENCE).await?;
+        let got = object.get().timeout(PATIENCE).await?;
         time = clock.elapsed();
         if got.len() as u64 != scale.transfer_bytes {
             return Err("another object came".into());
@@ -85,12 +85,12 @@ pub(super) async fn spill(scale: &Scale) -> Outcome<Sample> {
     let clock = Instant::now();
     let mut objects = Vec::new();
     for number in 0..scale.spilled {
-        objects.push(node.put(parcels.get(number)).within(PATIENCE).await?);
+        objects.push(node.put(parcels.get(number)).timeout(PATIENCE).await?);
     }
     let mut time = clock.elapsed();
     for (number, object) in objects.into_iter().enumerate() {
         let clock = Instant::now();
-        let got = object.get().within(PATIENCE).await?;
+        let got = object.get().timeout(PATIENCE).await?;
         drop(object);
         time += clock.elapsed();
         parcels.check(number, &got)?;

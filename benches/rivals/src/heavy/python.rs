@@ -68,7 +68,7 @@ async fn calls(echo: &ActorRef<EchoMsg>, callers: u32, count: u32) -> Outcome<Sa
     let round = |count| {
         in_flight(callers, count, echo, |echo| async move {
             let text = "x".repeat(64);
-            let answer = echo.call(|reply| EchoMsg::Echo(text, reply)).within(PATIENCE).await?;
+            let answer = echo.call(|reply| EchoMsg::Echo(text, reply)).timeout(PATIENCE).await?;
             if answer.len() == 64 { Ok(()) } else { Err("another text came back".into()) }
         })
     };
@@ -87,7 +87,7 @@ async fn batches(echo: &ActorRef<EchoMsg>, count: u32) -> Outcome<Sample> {
             let batch = batch.clone();
             async move {
                 let answer =
-                    echo.call(|reply| EchoMsg::Turn(batch, reply)).within(PATIENCE).await?;
+                    echo.call(|reply| EchoMsg::Turn(batch, reply)).timeout(PATIENCE).await?;
                 let is_it = answer.data.0.len() == BATCH_BYTES && answer.data.0.last() == Some(&7);
                 if is_it { Ok(()) } else { Err("another batch came back".into()) }
             }
@@ -129,12 +129,12 @@ where
 /// From the kill to the next answer.
 async fn restart(echo: &ActorRef<EchoMsg>, restarts: u32) -> Outcome<Sample> {
     let mut times = Vec::new();
-    let mut process = echo.call(EchoMsg::Process).within(PATIENCE).await?;
+    let mut process = echo.call(EchoMsg::Process).timeout(PATIENCE).await?;
     for _ in 0..restarts {
         let clock = Instant::now();
         kill_process(Pid::from_raw(process).ok_or("no process")?, Signal::KILL)?;
         process = loop {
-            match echo.call(EchoMsg::Process).within(PATIENCE).await {
+            match echo.call(EchoMsg::Process).timeout(PATIENCE).await {
                 Ok(next) if next != process => break next,
                 Err(CallError::Rejected(Why::Stopped)) => return Err("it stays away".into()),
                 // It had not ended yet, or took this call along.

@@ -232,7 +232,7 @@ impl Side for Mobula {
 
 async fn work(worker: ActorRef<Msg>, n: u64) -> Outcome<()> {
     worker.send(Msg::Add(n)).await?;
-    worker.call(Msg::Get).within(Duration::from_secs(600)).await?;
+    worker.call(Msg::Get).timeout(Duration::from_secs(600)).await?;
     worker.stop();
     Ok(())
 }

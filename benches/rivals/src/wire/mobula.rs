@@ -104,7 +104,7 @@ impl Actor for Subscriber {
         self.count += 1;
         if all == Some(self.count) {
             self.count = 0;
-            self.echo.send(Msg::Cast(payload)).within(PATIENCE).await?;
+            self.echo.send(Msg::Cast(payload)).timeout(PATIENCE).await?;
         }
         Ok(())
     }
@@ -140,7 +140,7 @@ impl Mobula {
     }
 
     async fn spawned(&self, actors: u64) -> Outcome<Vec<ActorRef<Msg>>> {
-        Ok(self.echo.call(|reply| Msg::Spawn(actors, reply)).within(PATIENCE).await?)
+        Ok(self.echo.call(|reply| Msg::Spawn(actors, reply)).timeout(PATIENCE).await?)
     }
 }
 
@@ -182,7 +182,7 @@ impl Peer for Mobula {
     }
 
     async fn topic(&mut self, subscribers: u64, bytes: usize) -> Outcome<Option<Publisher>> {
-        self.echo.call(|reply| Msg::Subscribe(subscribers, reply)).within(PATIENCE).await?;
+        self.echo.call(|reply| Msg::Subscribe(subscribers, reply)).timeout(PATIENCE).await?;
         let (node, echo) = (self.node.clone(), self.echo.clone());
         Ok(Some(Box::new(move |messages| {
             let (topic, echo) = (node.topic::<News>(NAME), echo.clone());
@@ -195,7 +195,7 @@ impl Peer for Mobula {
                 let mut done = 0;
                 while done < subscribers {
                     tokio::time::sleep(Duration::from_millis(1)).await;
-                    done += echo.call(Msg::Count).within(PATIENCE).await?;
+                    done += echo.call(Msg::Count).timeout(PATIENCE).await?;
                 }
                 Ok(())
             })
@@ -206,7 +206,7 @@ impl Peer for Mobula {
 impl peer::Caller for User {
     async fn call(&mut self) -> Outcome<()> {
         let payload = Payload(self.payload.clone());
-        let echoed = self.echo.call(|reply| Msg::Echo(payload, reply)).within(PATIENCE).await?;
+        let echoed = self.echo.call(|reply| Msg::Echo(payload, reply)).timeout(PATIENCE).await?;
         peer::check_echo(&self.payload, &echoed.0)
     }
 }
@@ -222,6 +222,6 @@ impl peer::Sender for User {
     }
 
     async fn arrived(&mut self) -> Outcome<u64> {
-        Ok(self.echo.call(Msg::Count).within(PATIENCE).await?)
+        Ok(self.echo.call(Msg::Count).timeout(PATIENCE).await?)
     }
 }

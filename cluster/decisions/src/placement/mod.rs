@@ -88,24 +88,3 @@ pub use self::{
     tags::Tags,
     unmet::{IMPOSSIBLE_MAX, PENDING_MAX, UnmetDemand, WaitId},
 };
-
-/// The former name of [`UnmetDemand`].
-#[doc(hidden)]
-#[deprecated(note = "renamed to `UnmetDemand`")]
-pub type Pending = UnmetDemand;
-
-/// The former name of [`WaitId`].
-#[doc(hidden)]
-#[deprecated(note = "renamed to `WaitId`")]
-pub type Waiting = WaitId;
-
-/// The former name of [`placeable`].
-#[doc(hidden)]
-#[deprecated(note = "renamed to `placeable`")]
-#[must_use]
-pub fn rooms<N: Copy + Ord + std::fmt::Debug>(
-    requests: &[Request<N>],
-    view: &[Candidate<'_, N>],
-) -> Vec<usize> {
-    placeable(requests, view)
-}

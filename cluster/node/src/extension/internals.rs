@@ -154,13 +154,6 @@ pub fn hosted(node: &Node, kind: &str) -> Option<Hosted> {
     node.cluster()?.hosting.kinds.get(kind).cloned()
 }
 
-/// Returns encoded arguments as they are, since every member can read them.
-#[doc(hidden)]
-#[must_use]
-pub fn args_for_all(_: &Node, args: Vec<u8>) -> Vec<u8> {
-    args
-}
-
 /// Waits until all extensions of the node have started, which they do one after the other. Never
 /// await this in [`Extension::start`](super::Extension::start).
 pub fn started(node: &Node) -> impl Future<Output = ()> + Send + use<> {

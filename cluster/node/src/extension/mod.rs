@@ -25,7 +25,7 @@ use mobula_actors::{ActorRef, Fault, Protocol};
 use mobula_net::Verb;
 
 pub use self::internals::{
-    ENDED_FOR_MEMORY, REFUSED_FOR_MEMORY, add_label, args_for_all, carrier, code_right, could_hold,
+    ENDED_FOR_MEMORY, REFUSED_FOR_MEMORY, add_label, carrier, code_right, could_hold,
     describe_exit, engine, exempt_from_size_limit, fenced, gone, has_died, has_own_right,
     has_sure_majority, hold_room, hosted, is_of_previous_release, joined, lacks_right, lend_cores,
     node_of, prepare, reaches_majority, ready_when, reclaim_cores, running_with_label,
@@ -110,7 +110,6 @@ use crate::{Inner, Node};
 /// # Ok(())
 /// # }
 /// ```
-#[doc(alias = "Service")]
 pub trait Extension: Send + Sync + 'static {
     /// The protocol between the instances on different nodes. Its name is also the name of the
     /// extension.
@@ -295,23 +294,6 @@ impl Node {
     #[must_use]
     pub fn extension_on<S: Extension>(&self, node: NodeId) -> Option<ActorRef<S::Msg>> {
         self.cluster()?.peers.module(node)
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn service<S: Extension>(&self) -> Option<Arc<S>> {
-        self.extension()
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn service_on<S: Extension>(&self, node: NodeId) -> Option<ActorRef<S::Msg>> {
-        self.extension_on::<S>(node)
-    }
-
-    #[doc(hidden)]
-    pub async fn service_tables(&self) -> Vec<StatusTable> {
-        self.extension_tables().await
     }
 }
 

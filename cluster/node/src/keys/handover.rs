@@ -68,13 +68,6 @@ pub fn dead_letter(label: &str, key: &str, why: Why, messages: u64) -> DeadLette
     DeadLetter::new(actor_of_key(label, key), format!("{label} {key:?}"), why, messages)
 }
 
-/// Whether a member is of release 0.3.0 or earlier. No such node can join any more.
-#[doc(hidden)]
-#[must_use]
-pub fn is_earlier_release(_: &Node, _: NodeId) -> bool {
-    false
-}
-
 /// Returns the groups of the cluster that an actor has joined on this node.
 #[must_use]
 pub fn groups_of(node: &Node, actor: ActorId) -> Vec<String> {

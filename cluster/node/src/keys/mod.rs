@@ -21,7 +21,7 @@ pub use self::actors::ReminderStatus;
 pub use self::actors::{ActorAndCheckpoint, KeyPage, KeyedActors};
 pub use self::carrier::{KeyCarrier, check_key};
 pub use self::directory::{Directory, call_once_gateway, gateway_id};
-pub use self::handover::{actor_of_key, dead_letter, groups_of, is_earlier_release, rejoin};
+pub use self::handover::{actor_of_key, dead_letter, groups_of, rejoin};
 pub(crate) use self::lists::{KindList, KindLists};
 pub use self::lists::{may_host, offer};
 pub(crate) use self::protocol::KeyMsg;

@@ -222,14 +222,6 @@ impl Observer {
         Ok(ExtensionStatus::new(nodes, silent))
     }
 
-    #[doc(hidden)]
-    pub async fn service<S: Extension>(
-        &self,
-        timeout: Duration,
-    ) -> Result<ExtensionStatus<S::Status>, ObserverError> {
-        self.extension::<S>(timeout).await
-    }
-
     /// Returns the nodes in the view of `node`, or of the first node, without querying them.
     ///
     /// Unstable.

@@ -29,9 +29,6 @@ pub(crate) const SHAPES: u64 = 1;
 pub const NAME_BYTES_MAX: usize = 255;
 /// Protocols that one node can use with another.
 pub const PROTOCOLS_MAX: usize = 1_024;
-/// A released name. Nodes exchange only fingerprints, so it limits nothing.
-#[doc(hidden)]
-pub const SHAPES_BYTES_MAX: usize = 4 << 20;
 
 /// The protocols of a node, and the results of all comparisons.
 #[derive(Default)]

@@ -71,13 +71,6 @@ pub fn process_kind<A: Kind>() -> &'static str {
     Joined::<A>::NAME
 }
 
-/// The former name of [`process_kind`].
-#[deprecated(note = "renamed to `process_kind`")]
-#[must_use]
-pub fn apart<A: Kind>() -> &'static str {
-    process_kind::<A>()
-}
-
 /// Describes a program that is hosted as `name`, whose actors understand `M` and are started with
 /// an `A`.
 #[must_use]

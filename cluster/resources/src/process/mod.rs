@@ -137,10 +137,6 @@ pub use detection::{detect_gpus, detect_gpus_of_any_age};
 pub use kind::InProcess;
 /// Internals: no promise of stability.
 #[doc(hidden)]
-#[expect(deprecated, reason = "the former name stays")]
-pub use kind::apart;
-/// Internals: no promise of stability.
-#[doc(hidden)]
 pub use kind::{host, host_with, hosted, process_kind};
 pub use mobula_actors::spawner::Hosted;
 pub use program::{Prepared, Program};

@@ -152,17 +152,10 @@ impl Program {
 
     /// Sets the longest time that a child may take for one message before it counts as hung
     /// (default: no limit, as for any actor).
-    #[doc(alias = "message_within")]
     #[must_use]
     pub fn message_timeout(mut self, limit: Duration) -> Self {
         self.busy = Some(limit);
         self
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn message_within(self, limit: Duration) -> Self {
-        self.message_timeout(limit)
     }
 
     /// Sets the limit for open file descriptors (default 1,024), which the program can raise. For a

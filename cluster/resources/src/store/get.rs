@@ -35,15 +35,9 @@ impl Get {
 
     /// Limits the time to wait (default [`OBJECT_TIMEOUT_DEFAULT`]). After a timeout the transfer
     /// continues, so a later read can find the object in memory.
-    #[doc(alias = "within")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
-    }
-
-    #[doc(hidden)]
-    pub fn within(self, timeout: Duration) -> Self {
-        self.timeout(timeout)
     }
 }
 

@@ -39,28 +39,16 @@ pub struct Put {
 impl Put {
     /// Keeps copies on this many other nodes, so that the object survives the loss of its owner
     /// (default 0, at most [`REPLICAS_MAX`]). The operation completes once the copies exist.
-    #[doc(alias = "replicas")]
     pub fn copies(mut self, copies: usize) -> Self {
         self.replicas = copies;
         self
     }
 
-    #[doc(hidden)]
-    pub fn replicas(self, copies: usize) -> Self {
-        self.copies(copies)
-    }
-
     /// Limits the time to wait for memory and for copies (default [`OBJECT_TIMEOUT_DEFAULT`], at most
     /// [`DEADLINE_MAX`]).
-    #[doc(alias = "within")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
-    }
-
-    #[doc(hidden)]
-    pub fn within(self, timeout: Duration) -> Self {
-        self.timeout(timeout)
     }
 }
 

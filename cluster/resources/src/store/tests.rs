@@ -71,10 +71,10 @@ async fn who_puts_more_than_fits_waits_and_is_told_what_to_do() {
     let refused = store.put(pattern(0, 5 * MIB)).await.unwrap_err();
     assert!(matches!(refused, ObjectError::TooLarge { .. }), "{refused}");
     let object = store.put(pattern(1, 3 * MIB)).await.unwrap();
-    let refused = store.put(pattern(2, 2 * MIB)).within(Duration::from_millis(10)).await;
+    let refused = store.put(pattern(2, 2 * MIB)).timeout(Duration::from_millis(10)).await;
     assert!(matches!(refused, Err(ObjectError::Full { .. })), "{refused:?}");
     let view = object.get().await.unwrap();
-    let waits = tokio::spawn(store.put(pattern(2, 2 * MIB)).within(PATIENCE).into_future());
+    let waits = tokio::spawn(store.put(pattern(2, 2 * MIB)).timeout(PATIENCE).into_future());
     drop(object);
     tokio::task::yield_now().await;
     assert!(!waits.is_finished(), "somebody reads it");
@@ -95,7 +95,7 @@ async fn an_object_that_was_being_written_makes_room_for_one_that_waits() {
     let dir = Dir::new("written");
     let store = store(&StoreConfig::default().memory(4 * MIB as u64).spill(&dir.0, 1 << 30));
     let buffer = store.allocate(3 * MIB as u64, PATIENCE).await.unwrap();
-    let waits = tokio::spawn(store.put(pattern(2, 2 * MIB)).within(PATIENCE).into_future());
+    let waits = tokio::spawn(store.put(pattern(2, 2 * MIB)).timeout(PATIENCE).into_future());
     until(&store, "the put waits", |usage| usage.memory_bytes == 4 * MIB as u64).await;
     // On this single thread, eviction has then looked and found nothing.
     tokio::task::yield_now().await;
@@ -112,7 +112,7 @@ async fn what_has_no_room_in_memory_goes_to_disk_and_comes_back_once_for_all() {
     let sizes = [MIB, 100_000, 777, 2 * MIB + 1];
     let mut objects = Vec::new();
     for number in 0..48 {
-        let object = store.put(pattern(number, sizes[number % 4])).within(PATIENCE).await.unwrap();
+        let object = store.put(pattern(number, sizes[number % 4])).timeout(PATIENCE).await.unwrap();
         objects.push(object);
         assert!(store.usage().memory_bytes <= limit);
     }
@@ -120,9 +120,9 @@ async fn what_has_no_room_in_memory_goes_to_disk_and_comes_back_once_for_all() {
     assert_eq!(fs::read_dir(&dir.0).unwrap().count(), 0, "files have no names");
     for (number, object) in objects.iter().enumerate() {
         // One of the readers gives up at once, which is no concern of the others.
-        let _ = object.get().within(Duration::ZERO).await;
+        let _ = object.get().timeout(Duration::ZERO).await;
         let mut readers = JoinSet::new();
-        (0..4).for_each(|_| drop(readers.spawn(object.get().within(PATIENCE).into_future())));
+        (0..4).for_each(|_| drop(readers.spawn(object.get().timeout(PATIENCE).into_future())));
         let views = readers.join_all().await.into_iter().map(Result::unwrap).collect::<Vec<_>>();
         assert_eq!(views[0], pattern(number, sizes[number % 4]));
         assert!(views.iter().all(|view| view.as_ptr() == views[0].as_ptr()), "brought once");
@@ -138,7 +138,7 @@ async fn when_nothing_can_be_spilled_nothing_is_lost() {
     let store = store(&StoreConfig::default().memory(4 * MIB as u64).spill(&dir.0, MIB as u64));
     let mut objects = Vec::new();
     let refused = loop {
-        match store.put(pattern(objects.len(), MIB)).within(PATIENCE).await {
+        match store.put(pattern(objects.len(), MIB)).timeout(PATIENCE).await {
             Ok(object) => objects.push(object),
             Err(refused) => break refused,
         }
@@ -148,11 +148,11 @@ async fn when_nothing_can_be_spilled_nothing_is_lost() {
     assert!(objects.len() >= 3, "{store:?}");
     let last = objects.pop().unwrap();
     for (number, object) in objects.iter().enumerate() {
-        assert_eq!(object.get().within(PATIENCE).await.unwrap(), pattern(number, MIB));
+        assert_eq!(object.get().timeout(PATIENCE).await.unwrap(), pattern(number, MIB));
     }
     drop((last, objects));
     until(&store, "all is free", |usage| usage.memory_bytes + usage.disk_bytes == 0).await;
-    store.put(pattern(0, 3 * MIB)).within(PATIENCE).await.unwrap();
+    store.put(pattern(0, 3 * MIB)).timeout(PATIENCE).await.unwrap();
 }
 
 /// All are held, and nobody looks at them: each can change places with another one.
@@ -162,14 +162,14 @@ async fn every_object_can_be_read_when_memory_and_disk_are_full() {
     let config = StoreConfig::default().memory(8 * MIB as u64).spill(&dir.0, 4 * MIB as u64);
     let store = store(&config);
     let mut objects = Vec::new();
-    while let Ok(object) = store.put(pattern(objects.len(), MIB)).within(PATIENCE).await {
+    while let Ok(object) = store.put(pattern(objects.len(), MIB)).timeout(PATIENCE).await {
         objects.push(object);
     }
     let usage = store.usage();
     assert!(usage.disk_bytes > 0, "{usage:?}");
     for _ in 0..3 {
         for (number, object) in objects.iter().enumerate() {
-            let read = object.get().within(PATIENCE).await.unwrap();
+            let read = object.get().timeout(PATIENCE).await.unwrap();
             assert_eq!(read, pattern(number, MIB));
         }
         let now = store.usage();
@@ -236,7 +236,7 @@ fn nothing_is_left_of_a_store() {
         let store = store(&config);
         let mut objects = Vec::new();
         for number in 0..32 {
-            objects.push(store.put(pattern(number, MIB)).within(PATIENCE).await.unwrap());
+            objects.push(store.put(pattern(number, MIB)).timeout(PATIENCE).await.unwrap());
         }
         let (files, maps) = opened();
         assert!(files > maps && maps > 0, "{files} files, {maps} maps");

@@ -56,7 +56,7 @@ async fn first_node(folder: &Folder) -> Node {
 fn builder(key: &Path) -> NodeBuilder {
     let peer =
         |number: usize| Identity::load(key.with_file_name(number.to_string())).unwrap().peer_key();
-    let node = Node::builder().identity(key).members((0..NODES).map(peer).collect::<Allowlist>());
+    let node = Node::builder().key_file(key).members((0..NODES).map(peer).collect::<Allowlist>());
     let seed = fs::read_to_string(key.with_file_name("address"));
     node.listen("127.0.0.1:0").join(seed).store(StoreConfig::default().private())
 }

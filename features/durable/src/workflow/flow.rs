@@ -125,15 +125,9 @@ impl Flow {
 
     /// Retries the next step up to `times` (default 10), after pauses that double from 200 ms to 5 min.
     /// A [permanent](Fault::permanent) fault is not retried.
-    #[doc(alias = "retry")]
     pub fn retries(&mut self, times: u32) -> &mut Self {
         self.options.retries = Some(times);
         self
-    }
-
-    #[doc(hidden)]
-    pub fn retry(&mut self, times: u32) -> &mut Self {
-        self.retries(times)
     }
 
     /// Sets the pause before the first retry of the next step, and the longest one up to which it doubles.
@@ -143,15 +137,9 @@ impl Flow {
     }
 
     /// Limits the time of each attempt of the next step (default: no limit).
-    #[doc(alias = "within")]
     pub fn timeout(&mut self, timeout: Duration) -> &mut Self {
         self.options.timeout = Some(timeout);
         self
-    }
-
-    #[doc(hidden)]
-    pub fn within(&mut self, timeout: Duration) -> &mut Self {
-        self.timeout(timeout)
     }
 
     /// Never repeats the next step. If a crash, a panic, a timeout or its [fault](Fault::is_unknown)

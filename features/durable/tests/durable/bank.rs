@@ -83,17 +83,17 @@ pub(crate) fn bank(durable: Durable) -> Durable {
 pub(crate) async fn deposit(node: &Node, key: &str, cents: usize) -> Result<i64, CallError> {
     node.entity::<Account>(key)
         .call(|reply| AccountMsg::Deposit(cents, reply))
-        .within(PATIENCE)
+        .timeout(PATIENCE)
         .await
 }
 
 pub(crate) async fn pay(node: &Node, from: &str, to: &str, cents: i64) -> Result<i64, CallError> {
     node.entity::<Account>(from)
         .call(|reply| AccountMsg::Pay(to.into(), cents, reply))
-        .within(PATIENCE)
+        .timeout(PATIENCE)
         .await
 }
 
 pub(crate) async fn balance(node: &Node, key: &str) -> Result<i64, CallError> {
-    node.entity::<Account>(key).call(AccountMsg::Balance).within(PATIENCE).await
+    node.entity::<Account>(key).call(AccountMsg::Balance).timeout(PATIENCE).await
 }

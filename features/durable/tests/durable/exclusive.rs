@@ -41,7 +41,7 @@ impl Actor for Echo {
 
 fn spec(listener: &TcpListener) -> SupervisorSpec {
     let echo = Echo::spec(listener.local_addr().unwrap().port()).exclusive().anywhere();
-    let echo = echo.placed_within(PATIENCE).shutdown_brutal();
+    let echo = echo.placement_timeout(PATIENCE).shutdown_brutal();
     Supervisor::spec(Strategy::OneForOne).named("devices").child("echo", echo)
 }
 

@@ -44,7 +44,7 @@ workflow!(Order = "test.order/1", |flow, n| {
 
 // Its first attempt never returns.
 workflow!(Payment = "test.payment/1", |flow, n| {
-    let paid = flow.once().within(Duration::from_millis(10)).step("pay", |run| async move {
+    let paid = flow.once().timeout(Duration::from_millis(10)).step("pay", |run| async move {
         if run.attempt() == 1 { std::future::pending().await } else { Ok(n) }
     });
     Ok(paid.await?)

@@ -72,7 +72,7 @@ pub(crate) async fn open(journal: Journal) -> (Node, Tree) {
 }
 
 pub(crate) async fn try_add(till: &ActorRef<TillMsg>, cents: u64) -> Result<u64, CallError> {
-    till.call(|reply| TillMsg::Add(cents, reply)).within(PATIENCE).await
+    till.call(|reply| TillMsg::Add(cents, reply)).timeout(PATIENCE).await
 }
 
 pub(crate) async fn add(tree: &Tree, path: &str, cents: u64) -> u64 {

@@ -63,7 +63,7 @@ async fn a_node_that_stops_takes_a_last_checkpoint() {
     tree.child("back/safe")
         .unwrap()
         .call(|reply| TillMsg::Tip(3, reply))
-        .within(PATIENCE)
+        .timeout(PATIENCE)
         .await
         .unwrap();
     node.stop().await;
@@ -148,7 +148,7 @@ async fn another_node_takes_over_after_a_death_and_after_a_stop() {
     let child = async |path| worker.durable_child("store", path).await.unwrap().unwrap();
     let (front, far) = (child("front").await, child("far").await);
     try_add(&front, 5).await.unwrap();
-    let tip = async || far.call(|reply| TillMsg::Tip(1, reply)).within(PATIENCE).await;
+    let tip = async || far.call(|reply| TillMsg::Tip(1, reply)).timeout(PATIENCE).await;
     assert_eq!(tip().await, Ok(1));
     drop(nodes.remove(0));
     assert_eq!(child("front").await, front);

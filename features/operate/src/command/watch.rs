@@ -35,7 +35,7 @@ pub struct DashArgs {
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8300")]
     listen: String,
     /// The certificate chain for HTTPS, in PEM format.
-    #[arg(long, alias = "tls-certificate", value_name = "FILE", requires = "tls_key")]
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
     /// The key of that certificate.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]

@@ -4,7 +4,7 @@ use mobula_actors::{Actor, Fault, Reply, protocol};
 use mobula_durable::{Durable, DurableBuilder, DurableNode, Entity, Flow, Journal, Tx, Workflow};
 use mobula_node::testing::Cluster;
 use mobula_operate::{OperateBuilder, Recorder};
-use mobula_serve::{Service, ServiceTable};
+use mobula_serve::{Service, Serving};
 use mobula_tasks::{Tasks, TasksBuilder, TasksNode, task};
 use serde::{Deserialize, Serialize};
 
@@ -31,9 +31,9 @@ impl Workflow for Refund {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tasks_and_services_have_pages_of_their_own() {
-    let builder = alone().tasks(Tasks::new().host(DOUBLE)).with(ServiceTable::default());
+    let builder = alone().tasks(Tasks::new().host(DOUBLE)).with(Serving::default());
     let (node, url) = start(builder).await;
-    node.run(DOUBLE, (2,)).within(PATIENCE).await.unwrap();
+    node.run(DOUBLE, (2,)).timeout(PATIENCE).await.unwrap();
     let _service = Service::new("checkout", Worker::spec(())).start(&node).await.unwrap();
     assert!(!eventually("test.double", || get(&url, "/api/tasks")).contains("checkout"));
     assert!(!eventually("checkout", || get(&url, "/api/services")).contains("test.double"));
@@ -74,7 +74,7 @@ async fn what_fails_in_a_journal_or_a_task_reaches_the_overview() {
     let builder = alone().durable(Durable::new(journal).workflow::<Failing>());
     let (node, url) = start(builder.tasks(Tasks::new().host(REFUSE))).await;
     node.workflow::<Failing>("order-8").start(()).await.unwrap();
-    node.run(REFUSE, (7,)).anywhere().within(PATIENCE).await.unwrap_err();
+    node.run(REFUSE, (7,)).anywhere().timeout(PATIENCE).await.unwrap_err();
     let overview = eventually("Workflows: order-8", || get(&url, "/api/overview"));
     assert!(
         overview.contains("the bank is closed") && overview.contains("7 is not wanted"),
@@ -158,7 +158,7 @@ async fn a_node_can_show_the_input_and_the_results_of_its_workflows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_canary_keeps_its_version_when_it_is_promoted() {
-    let (node, url) = start(alone().with(ServiceTable::default())).await;
+    let (node, url) = start(alone().with(Serving::default())).await;
     let service = Service::new("checkout", Worker::spec(())).start(&node).await.unwrap();
     let versions = async || {
         let tables = node.extension_details("checkout").await;
@@ -175,7 +175,7 @@ async fn a_canary_keeps_its_version_when_it_is_promoted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_actors_of_mobula_are_listed_only_when_asked_for_and_after_those_of_the_user() {
-    let (node, url) = start(alone().with(ServiceTable::default())).await;
+    let (node, url) = start(alone().with(Serving::default())).await;
     let _service = Service::new("checkout", Worker::spec(())).start(&node).await.unwrap();
     let page = eventually("Worker", || get(&url, "/api/actors?order=restarts"));
     assert!(!page.contains("Supervisor"), "{page}");

@@ -67,7 +67,7 @@ async fn a_child_that_has_lost_its_only_node_is_explained() {
         start(member(&cluster, Rights::all()).label("ssd").join(home.addresses())).await;
     assert!(home.until(PATIENCE, |all| all.iter().any(|node| !node.labels.is_empty())).await);
     let child =
-        Worker::spec(()).needs(Demand::default().label("ssd")).anywhere().placed_within(PATIENCE);
+        Worker::spec(()).needs(Demand::default().label("ssd")).anywhere().placement_timeout(PATIENCE);
     home.supervise(Supervisor::spec(Strategy::OneForOne).named("db").child("index", child))
         .await
         .unwrap();
@@ -93,7 +93,7 @@ async fn a_move_is_no_restart_and_a_dead_node_keeps_its_name() {
     let (home, first) = (cluster.add(&watching).await, cluster.add(&host("first-host")).await);
     let url = home.extension::<Dashboard>().unwrap().url().unwrap();
     let page = || get(&url, "/api/actor?actor=index");
-    let child = Worker::spec(()).anywhere().placed_within(PATIENCE);
+    let child = Worker::spec(()).anywhere().placement_timeout(PATIENCE);
     let spec = Supervisor::spec(Strategy::OneForOne).named("db").child("index", child);
     let _tree = home.supervise(spec).await.unwrap();
 

@@ -86,7 +86,7 @@ fn a_job_ends_with_its_node() {
 fn a_job_continues_when_the_node_that_placed_it_dies() {
     let cluster = start(3);
     let mut job =
-        cluster.command(&["submit", "--label=node=node-3", "--cpu=0.13", "sh", "-c", GATED]);
+        cluster.command(&["submit", "--label=node=node-3", "--cpus=0.13", "sh", "-c", GATED]);
     let id = job.expect("following the job ");
     job.expect("node ");
     cluster.kill("node-1");

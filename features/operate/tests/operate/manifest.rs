@@ -81,7 +81,7 @@ fn start_pod(dir: &Path, yaml: &str, name: &str, variables: &[(&str, &str)]) -> 
 #[test]
 fn a_set_that_scales_itself_has_no_fixed_size_and_knows_its_bounds() {
     assert!(manifest(&[]).contains("\n  replicas: 3\n"));
-    let scaling = manifest(&["--max-replicas=5", "--", "node"]);
+    let scaling = manifest(&["--max-nodes=5", "--", "node"]);
     assert!(!scaling.contains("\n  replicas:"), "{scaling}");
     assert_has(&scaling, &[r#""mobula-nodes":"3..5""#, r#"["node","--autoscale=kubernetes"]"#]);
 }

@@ -46,7 +46,7 @@ fn mistakes_are_reported_with_their_cause() {
         (&["run", "./missing"], "cannot start ./missing"),
         (&["run", "true"], "ended before it started a node"),
         (&["up"], "cluster.toml: No such file"),
-        (&["manifest", "shop", "image", "--max-replicas=2"], "must not be less"),
+        (&["manifest", "shop", "image", "--max-nodes=2"], "must not be less"),
         (&["greet", "0"], "MOBULA_NODES=three is not a count"),
     ];
     for (args, expected) in cases {

@@ -20,14 +20,8 @@ pub struct RequestOptions {
 
 impl RequestOptions {
     /// Shortens the [timeout of the service](crate::ServiceBuilder::timeout) for this request.
-    #[doc(alias = "within")]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(self.timeout.map_or(timeout, |other| other.min(timeout))), ..self }
-    }
-
-    #[doc(hidden)]
-    pub fn within(self, timeout: Duration) -> Self {
-        self.timeout(timeout)
     }
 
     /// Allows one more attempt after a replica failed while it had the request.

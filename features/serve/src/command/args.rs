@@ -69,7 +69,7 @@ pub(super) struct HostArgs {
     pub(super) variables: Vec<(String, String)>,
     /// The interpreter, which needs the package `mobula`. By default the one beside this program, or
     /// else `python3`. Implies --local.
-    #[arg(long, alias = "interpreter", value_name = "PROGRAM")]
+    #[arg(long, value_name = "PROGRAM")]
     python: Option<PathBuf>,
     /// Run the replicas on this machine, even if there is a cluster.
     #[arg(long)]

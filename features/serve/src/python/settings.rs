@@ -80,7 +80,7 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     max_connections: Option<u32>,
     /// The certificate chain for HTTPS, in PEM format.
-    #[arg(long, alias = "tls-certificate", value_name = "FILE", requires = "tls_key")]
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
     /// The key for HTTPS, in PEM format.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]

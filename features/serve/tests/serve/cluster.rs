@@ -54,7 +54,7 @@ async fn an_update_waits_for_the_open_requests_of_other_nodes() {
     let held = scene.held().await;
     let (updated, ()) = tokio::join!(soon(scene.service.update(scene.version(2))), async {
         assert_eq!(found.call(Msg::Version).await, Ok(2));
-        assert_eq!(held.replica.call(Msg::Version).within(PATIENCE).await, Ok(1));
+        assert_eq!(held.replica.call(Msg::Version).timeout(PATIENCE).await, Ok(1));
         held.reply.send(7);
     });
     assert_eq!((updated, read(open).await.body.as_str()), (Ok(()), "7"));

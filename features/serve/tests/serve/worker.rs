@@ -93,7 +93,7 @@ impl Actor for Worker {
             Msg::Hold(number, reply) => self.test.send(Held { number, reply, replica }).await?,
             Msg::Block(number, reply) => {
                 let call = self.test.call(|reply| Held { number, reply, replica });
-                reply.send(call.within(mobula_actors::DEADLINE_MAX).await?);
+                reply.send(call.timeout(mobula_actors::DEADLINE_MAX).await?);
             }
             first @ Msg::Batch(..) => {
                 for message in ctx.fill(first, 3).at_least(3, PATIENCE).await {

@@ -40,7 +40,7 @@ const CORES_PER_THREAD: usize = 8;
 )]
 pub struct PythonArgs {
     /// The Python of the workers. By default the one beside this program, or else `python3`.
-    #[arg(long, alias = "interpreter", value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     python: Option<PathBuf>,
     /// How long running tasks may take to finish after SIGTERM or Ctrl-C. A second signal ends the
     /// wait.

@@ -44,7 +44,7 @@ impl Actor for Rank {
 fn gang(sizes: &'static [usize]) -> (Spec<Gang<Rank>>, impl Fn() -> usize) {
     let placements = Arc::new(AtomicUsize::new(0));
     let counted = placements.clone();
-    let rank = |_| Rank::spec(()).needs(Demand::cpu(1.0)).anywhere().placed_within(PATIENCE);
+    let rank = |_| Rank::spec(()).needs(Demand::cpu(1.0)).anywhere().placement_timeout(PATIENCE);
     let specs = move || (0..sizes[counted.fetch_add(1, Ordering::SeqCst)]).map(rank).collect();
     (Gang::of(Layout::StrictPack, specs), move || placements.load(Ordering::SeqCst))
 }
@@ -54,7 +54,7 @@ async fn supervise(node: &Node, gang: Spec<Gang<Rank>>) -> Tree {
 }
 
 async fn members(tree: &Tree) -> Vec<ActorRef<RankMsg>> {
-    tree.child("gang").unwrap().call(GangMsg::Members).within(PATIENCE).await.unwrap()
+    tree.child("gang").unwrap().call(GangMsg::Members).timeout(PATIENCE).await.unwrap()
 }
 
 #[tokio::test]
@@ -62,12 +62,12 @@ async fn a_gang_moves_as_a_whole_when_its_node_dies() {
     let mut nodes = Vec::from(cluster_with([0, 2, 2], |node| node.host::<Rank>()).await);
     let (gang, placements) = gang(&[2; 8]);
     let tree = supervise(&nodes[0], gang).await;
-    let victim = members(&tree).await[0].call(RankMsg::Locate).within(PATIENCE).await.unwrap();
+    let victim = members(&tree).await[0].call(RankMsg::Locate).timeout(PATIENCE).await.unwrap();
     nodes.retain(|node| id(node) != victim);
     eventually(async || placements() > 1).await;
     let moved: [_; 2] = members(&tree).await.try_into().unwrap();
     for member in moved {
-        assert_eq!(member.call(RankMsg::Locate).within(PATIENCE).await, Ok(id(&nodes[1])));
+        assert_eq!(member.call(RankMsg::Locate).timeout(PATIENCE).await, Ok(id(&nodes[1])));
     }
     tree.stop(PATIENCE).await;
     eventually(async || is_idle(&nodes[1])).await;
@@ -82,7 +82,7 @@ async fn one_failure_ends_all_members_and_the_restart_waits_until_the_gang_fits(
     first[0].kill();
     eventually(async || placements() > 1).await;
     assert_eq!(members(&tree).await.len(), 3);
-    first[1].call(RankMsg::Locate).within(PATIENCE).await.unwrap_err();
+    first[1].call(RankMsg::Locate).timeout(PATIENCE).await.unwrap_err();
 }
 
 #[tokio::test]
@@ -91,10 +91,10 @@ async fn a_gang_ends_normally_with_its_last_member() {
     let gang = node.spawn(gang(&[2]).0).await.unwrap();
     let (ended, exit) = tokio::sync::oneshot::channel();
     gang.on_down(Box::new(|down| drop(ended.send(down.exit))));
-    for member in gang.call(GangMsg::Members).within(PATIENCE).await.unwrap() {
-        member.call(RankMsg::Locate).within(PATIENCE).await.unwrap();
+    for member in gang.call(GangMsg::Members).timeout(PATIENCE).await.unwrap() {
+        member.call(RankMsg::Locate).timeout(PATIENCE).await.unwrap();
         member.send(RankMsg::Finish).await.unwrap();
-        member.call(RankMsg::Locate).within(PATIENCE).await.unwrap_err();
+        member.call(RankMsg::Locate).timeout(PATIENCE).await.unwrap_err();
     }
     assert_eq!(exit.await, Ok(mobula_actors::Exit::Normal));
 }

@@ -32,7 +32,7 @@ async fn a_deadline_cancels_the_task() {
     let [node] = cluster([1]).await;
     let (promise, timeout) = (node.run(FOREVER, ()).here(), Duration::from_millis(10));
     assert_eq!(hanging(&node), 1);
-    assert_eq!(promise.within(timeout).await, Err(TaskError::Deadline(timeout)));
+    assert_eq!(promise.timeout(timeout).await, Err(TaskError::Deadline(timeout)));
     eventually(async || hanging(&node) == 0).await;
 }
 

@@ -21,8 +21,8 @@ async fn a_task_whose_node_dies_runs_again_unless_it_may_run_only_once() {
     let once = owner.run(HANG_ON, (id(&victim),)).once().anywhere();
     eventually(async || hanging(&victim) == 2).await;
     drop((victim, occupied));
-    assert_eq!(retried.within(PATIENCE).await, Ok(id(&owner)));
-    let error = once.within(PATIENCE).await.unwrap_err();
+    assert_eq!(retried.timeout(PATIENCE).await, Ok(id(&owner)));
+    let error = once.timeout(PATIENCE).await.unwrap_err();
     assert!(matches!(&error, TaskError::Unknown { causes, .. } if causes.len() == 1), "{error}");
 }
 
@@ -35,7 +35,7 @@ async fn lost_results_are_computed_again_and_compared() {
     let once = owner.share(owner.run(SIGN, ()).once().anywhere());
     assert_eq!((zeros.ready().await, once.ready().await), (Ok(()), Ok(())));
     drop((victim, occupied));
-    assert!(zeros.into_future().within(PATIENCE).await.unwrap() == vec![0; LARGE]);
+    assert!(zeros.into_future().timeout(PATIENCE).await.unwrap() == vec![0; LARGE]);
     let counts = |task| status(&owner, task).map(|status| (status.retried, status.differed));
     assert_eq!((counts(SIGN.name()), counts(ZERO.name())), (Some((1, 1)), Some((1, 0))));
     assert!(matches!(once.await, Err(TaskError::Lost(why)) if why.contains("only once")));
@@ -58,6 +58,6 @@ async fn stopping_a_node_fails_its_running_and_waiting_tasks() {
     eventually(async || hanging(&host) == 1).await;
     owner.stop().await;
     for promise in promises {
-        assert_eq!(promise.within(PATIENCE).await, Err(TaskError::Stopped));
+        assert_eq!(promise.timeout(PATIENCE).await, Err(TaskError::Stopped));
     }
 }

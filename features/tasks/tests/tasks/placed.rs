@@ -29,17 +29,17 @@ async fn a_preempted_task_runs_again_more_often_than_it_has_retries() {
         for begun in [1, 2] {
             eventually(async || BEGUN.load(SeqCst) == begun).await;
             let sum = owner.run(ADD, (1, 2)).needs(Demand::cpu(1.0).priority(1)).anywhere();
-            assert_eq!(sum.within(PATIENCE).await, Ok(3));
+            assert_eq!(sum.timeout(PATIENCE).await, Ok(3));
         }
     };
     let batch = owner.run(HANG_TWICE, ()).retries(1).anywhere();
-    assert_eq!(tokio::join!(batch.within(PATIENCE), urgent).0, Ok(()));
+    assert_eq!(tokio::join!(batch.timeout(PATIENCE), urgent).0, Ok(()));
 }
 
 #[tokio::test]
 async fn nested_tasks_finish_on_a_single_core() {
     let [node] = cluster([1]).await;
-    assert_eq!(node.run(FIBONACCI, (7,)).anywhere().within(PATIENCE).await, Ok(13));
+    assert_eq!(node.run(FIBONACCI, (7,)).anywhere().timeout(PATIENCE).await, Ok(13));
 }
 
 #[tokio::test]
@@ -50,7 +50,7 @@ async fn a_waiting_task_with_a_counter_lends_out_its_core() {
     let nodes =
         Cluster::new().start(1, |_, node| node.capacity(capacity.clone()).tasks(tasks())).await;
     let licensed = nodes[0].run(FIBONACCI, (4,)).needs(Demand::cpu(1.0).counter("licence", 1));
-    assert_eq!(licensed.anywhere().within(PATIENCE).await, Ok(3));
+    assert_eq!(licensed.anywhere().timeout(PATIENCE).await, Ok(3));
     eventually(async || is_idle(&nodes[0])).await;
 }
 
@@ -69,9 +69,9 @@ async fn faults_and_panics_reach_dependent_tasks_and_are_not_retried() {
 async fn a_task_that_no_node_can_run_is_rejected() {
     let [node] = cluster([1]).await;
     let too_large = node.run(ADD, (1, 2)).needs(Demand::cpu(64.0)).anywhere();
-    assert!(matches!(too_large.within(PATIENCE).await, Err(TaskError::Rejected { .. })));
+    assert!(matches!(too_large.timeout(PATIENCE).await, Err(TaskError::Rejected { .. })));
     let not_hosted = node.run(FOREVER, ()).anywhere();
-    assert!(matches!(not_hosted.within(PATIENCE).await, Err(TaskError::Rejected { .. })));
+    assert!(matches!(not_hosted.timeout(PATIENCE).await, Err(TaskError::Rejected { .. })));
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn dropping_a_promise_cancels_the_task_and_its_children_and_frees_its_room
     eventually(async || status(&owner, ADD.name()).is_some_and(|add| !add.missing.is_empty()))
         .await;
     drop(parent);
-    assert_eq!(waiting.within(PATIENCE).await, Ok(3));
+    assert_eq!(waiting.timeout(PATIENCE).await, Ok(3));
     eventually(async || hanging(&host) == 0).await;
 }
 
@@ -116,7 +116,7 @@ async fn short_tasks_do_not_stay_behind_a_long_one() {
     }
     let _long = node.run(HANG_ON, (id(&node),)).anywhere();
     for promise in [(); 20].map(|()| short()) {
-        assert_eq!(promise.within(PATIENCE).await, Ok(id(&node)));
+        assert_eq!(promise.timeout(PATIENCE).await, Ok(id(&node)));
     }
 }
 
@@ -136,5 +136,5 @@ async fn a_drained_node_finishes_its_running_task_and_takes_no_other() {
     assert_eq!(drain.await.left, 0);
     let expected = id(&drained);
     drained.stop().await;
-    assert_eq!(running.within(PATIENCE).await, Ok(expected));
+    assert_eq!(running.timeout(PATIENCE).await, Ok(expected));
 }

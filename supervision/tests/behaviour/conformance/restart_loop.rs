@@ -23,7 +23,7 @@ async fn stops_at_once(tree: &Tree) {
 #[tokio::test(start_paused = true)]
 async fn hanging_restart_loop() {
     let mut bench = Bench::new();
-    let hangs = |name| bench.beginning(name, hangs_later).start_within(secs(3_600));
+    let hangs = |name| bench.beginning(name, hangs_later).start_timeout(secs(3_600));
     let spec = bench.spec().child("a", hangs("a")).child("b", hangs("b"));
     let tree = bench.supervise(spec).await.unwrap();
     for id in ["a", "b"] {
@@ -46,7 +46,7 @@ async fn hanging_restart_loop() {
 #[tokio::test(start_paused = true)]
 async fn hanging_restart_loop_rest_for_one() {
     let mut bench = Bench::new();
-    let hangs = bench.beginning("b", hangs_later).start_within(secs(3_600));
+    let hangs = bench.beginning("b", hangs_later).start_timeout(secs(3_600));
     let spec = bench.spec_of(Strategy::RestForOne).child("a", bench.probe("a"));
     let spec = spec.child("b", hangs).child("c", bench.probe("c")).child("d", bench.probe("d"));
     let tree = bench.supervise(spec).await.unwrap();
@@ -68,7 +68,7 @@ async fn hanging_restart_loop_rest_for_one() {
 #[tokio::test(start_paused = true)]
 async fn hanging_restart_loop_simple() {
     let mut bench = Bench::new();
-    let spec = Supervisor::dynamic(|part: Part| Probe::spec(part).start_within(secs(3_600)));
+    let spec = Supervisor::dynamic(|part: Part| Probe::spec(part).start_timeout(secs(3_600)));
     let tree = bench.supervise(bench.hooked(spec).intensity(5, secs(5))).await.unwrap();
     let part = || Part { begin: Arc::new(hangs_later), ..bench.part("a") };
     let (first, second) = (part(), part());

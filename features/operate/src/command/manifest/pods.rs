@@ -32,13 +32,13 @@ pub(in crate::command) struct Pods {
     #[arg(skip)]
     pub(super) labels: Vec<String>,
     /// The number of nodes [default: 3].
-    #[arg(short = 'n', long, alias = "replicas", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(super) nodes: Option<u16>,
     /// Let the pods scale their own StatefulSet, up to this many nodes.
-    #[arg(long, alias = "max-replicas", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(super) max_nodes: Option<u16>,
     /// The cores of each node [default: 1].
-    #[arg(long, alias = "cpu", value_name = "CORES", value_parser = amount)]
+    #[arg(long, value_name = "CORES", value_parser = amount)]
     cpus: Option<f32>,
     /// The NVIDIA GPUs of each node [default: 0].
     #[arg(long, value_name = "N")]

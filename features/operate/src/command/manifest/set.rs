@@ -128,7 +128,6 @@ impl Set {
         let number = |name, key| json!({ "name": name, "valueFrom": { "configMapKeyRef": { "name": self.name, "key": key } } });
         let mut variables = vec![number("MOBULA_NODES", "nodes")];
         if self.pods.max_nodes.is_some() && self.pods.group.is_none() {
-            // Programs of earlier releases read the bounds from these.
             variables
                 .extend([number("MOBULA_NODES_MIN", "min"), number("MOBULA_NODES_MAX", "max")]);
         }
