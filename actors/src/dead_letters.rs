@@ -8,13 +8,13 @@ use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use metrics::counter;
 use serde::Serialize;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::engine::Engine;
 use crate::error::Why;
 use crate::id::{ActorId, NodeId};
-use crate::observe::Counter;
 
 /// The number of dead letters by which a subscriber can fall behind before it misses the oldest.
 pub const DEAD_LETTERS_MAX: usize = 1_024;
@@ -107,7 +107,7 @@ impl Engine {
         let unlogged = office.records().add(&letter);
         if letter.refused_by.is_none() {
             let labels = [("reason", reason_label(&letter.why))];
-            Counter::of("mobula_dead_letters_total", &labels).increment(letter.messages);
+            counter!("mobula_dead_letters_total", &labels).increment(letter.messages);
         }
         if let Some(others) = unlogged {
             tracing::warn!(target: "mobula::actors", actor = %letter.actor, others, "dead letter: {letter}");

@@ -92,7 +92,7 @@ pub use messages::method_call::{MethodCall, MethodCast};
 pub use messages::reply::Reply;
 pub use messages::send::SendMessage;
 pub use messages::stream::{ReplyStream, SendItem, StreamError, StreamSender, Unsent};
-/// The crate `metrics` in the newer of the two versions that [`observe`] describes.
+/// The crate `metrics` whose recorder receives the metrics that [`observe`] lists.
 pub use metrics;
 pub use reference::ActorRef;
 pub use retry::Retry;

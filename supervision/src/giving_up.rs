@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::Exit;
-use mobula_actors::observe::Counter;
+use metrics::counter;
 use tokio::sync::Notify;
 
 use crate::event::Event;
@@ -132,7 +132,7 @@ impl Supervisor {
     fn count_as_new_run(&self) {
         let Some(own) = self.engine.inspect(self.reports.supervisor()) else { return };
         let kind = ("kind", own.kind);
-        Counter::of("mobula_actors_ended_total", &[kind, ("exit", "max_intensity")]).increment(1);
-        Counter::of("mobula_actors_started_total", &[kind]).increment(1);
+        counter!("mobula_actors_ended_total", &[kind, ("exit", "max_intensity")]).increment(1);
+        counter!("mobula_actors_started_total", &[kind]).increment(1);
     }
 }

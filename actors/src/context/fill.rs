@@ -11,13 +11,13 @@ use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
+use metrics::histogram;
 use tokio::time::Sleep;
 
 use crate::actor::Actor;
 use crate::cell::Held;
 use crate::context::Context;
 use crate::mailbox::Pop;
-use crate::observe::Histogram;
 use crate::runtime::message_loop::admit;
 
 impl<A: Actor> Context<A> {
@@ -81,7 +81,7 @@ impl<A: Actor> Fill<'_, A> {
         self.ctx.cell.count_handled(more.into());
         let info = self.ctx.cell.kind_info();
         if info.meter.is_some() {
-            let sizes = Histogram::of("mobula_batch_messages", &[("kind", info.kind)]);
+            let sizes = histogram!("mobula_batch_messages", "kind" => info.kind);
             sizes.record(self.batch.len() as f64);
         }
         Poll::Ready(std::mem::take(&mut self.batch))

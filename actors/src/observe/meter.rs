@@ -1,10 +1,12 @@
 //! The metrics of one kind of actor.
 
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use metrics::{Counter, Gauge, Histogram, IntoF64, counter, gauge, histogram};
+
 use crate::exit::Exit;
-use crate::observe::handles::{Counter, Gauge, Histogram};
 
 /// Metric handles, looked up once. They only exist if a recorder is installed.
 pub(crate) struct Meter {
@@ -21,15 +23,15 @@ impl Meter {
     /// Returns `None` if no recorder is installed.
     pub(crate) fn of(kind: &'static str) -> Option<Self> {
         let labels = [("kind", kind)];
-        let actors = Gauge::of("mobula_actors", &labels);
-        actors.is_recorded().then(|| Self {
+        let actors = gauge!("mobula_actors", &labels);
+        is_recorded(&actors).then(|| Self {
             kind,
             actors,
-            started: Counter::of("mobula_actors_started_total", &labels),
-            restarts: Counter::of("mobula_restarts_total", &labels),
-            handled: Counter::of("mobula_messages_handled_total", &labels),
-            turn_seconds: Histogram::of("mobula_turn_seconds", &labels),
-            mailbox_messages: Histogram::of("mobula_mailbox_messages", &labels),
+            started: counter!("mobula_actors_started_total", &labels),
+            restarts: counter!("mobula_restarts_total", &labels),
+            handled: counter!("mobula_messages_handled_total", &labels),
+            turn_seconds: histogram!("mobula_turn_seconds", &labels),
+            mailbox_messages: histogram!("mobula_mailbox_messages", &labels),
         })
     }
 
@@ -47,7 +49,7 @@ impl Meter {
         let labels = [("kind", self.kind), ("exit", exit_label(exit))];
         catch_recorder_panic(|| {
             self.actors.decrement(1.0);
-            Counter::of("mobula_actors_ended_total", &labels).increment(1);
+            counter!("mobula_actors_ended_total", &labels).increment(1);
         });
     }
 
@@ -91,4 +93,20 @@ fn exit_label(exit: &Exit) -> &'static str {
         Exit::Drained => "drained",
         Exit::DeviceLost(_) => "device_lost",
     }
+}
+
+/// Whether a recorder keeps the gauge. The crate tells that only by converting a value.
+fn is_recorded(gauge: &Gauge) -> bool {
+    struct Zero<'a>(&'a Cell<bool>);
+
+    impl IntoF64 for Zero<'_> {
+        fn into_f64(self) -> f64 {
+            self.0.set(true);
+            0.0
+        }
+    }
+
+    let is_converted = Cell::new(false);
+    gauge.increment(Zero(&is_converted));
+    is_converted.get()
 }

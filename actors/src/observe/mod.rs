@@ -1,8 +1,7 @@
 //! Metrics, through the facade of the crate `metrics`, and `tracing` spans that follow messages
 //! sent from within a span.
 //!
-//! The metrics reach recorders of `metrics` 0.25, which is re-exported as `mobula::metrics`, and of
-//! 0.24. So do the handles [`Counter`], [`Gauge`] and [`Histogram`], for metrics of your own.
+//! The metrics reach a recorder for `metrics` 0.25, which is re-exported as `mobula::metrics`.
 //!
 //! Both are active whenever a recorder or a subscriber is installed. Without one, they cost a few
 //! instructions per message, and the clock is read in one turn out of 61. Install the recorder
@@ -31,7 +30,6 @@
 //! - **OB-2** If no recorder is installed when the first actor of a kind starts, the kind has no
 //!   metrics until all its actors have ended.
 
-mod handles;
 mod kind;
 mod meter;
 mod probe;
@@ -42,7 +40,6 @@ mod turn_timer;
 /// module and [inspections](crate::Inspection) do per message.
 pub(crate) const IS_OBSERVED: bool = !cfg!(mobula_unobserved);
 
-pub use handles::{Counter, Gauge, Histogram};
 pub(crate) use kind::{KindInfo, KindTable};
 #[doc(hidden)]
 pub use probe::{KindProbe, Probe, current_actor};

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit};
 use mobula_actors::{Actor, Engine, Exit, Fault};
 
 use crate::puppet::{Event, Msg, Puppet, Script, busy, down, engine, next, puppet};
@@ -37,13 +38,7 @@ impl Sum {
     }
 }
 
-/// Makes `Sums` a recorder of one version of the crate.
-macro_rules! recorder {
-    ($metrics:ident) => {
-        const _: () = {
-            use $metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit};
-
-            impl $metrics::CounterFn for Sum {
+            impl metrics::CounterFn for Sum {
                 fn increment(&self, value: u64) {
                     self.add("", value as f64);
                 }
@@ -53,7 +48,7 @@ macro_rules! recorder {
                 }
             }
 
-            impl $metrics::GaugeFn for Sum {
+            impl metrics::GaugeFn for Sum {
                 fn increment(&self, value: f64) {
                     self.add("", value);
                 }
@@ -67,14 +62,14 @@ macro_rules! recorder {
                 }
             }
 
-            impl $metrics::HistogramFn for Sum {
+            impl metrics::HistogramFn for Sum {
                 fn record(&self, value: f64) {
                     self.add(" sum", value);
                     self.add(" count", 1.0);
                 }
             }
 
-            impl $metrics::Recorder for Sums {
+            impl metrics::Recorder for Sums {
                 fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
                 fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
                 fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
@@ -94,11 +89,6 @@ macro_rules! recorder {
                     Histogram::from_arc(self.sum(key.name(), labels))
                 }
             }
-        };
-    };
-}
-recorder!(metrics);
-recorder!(metrics_0_24);
 
 /// Lets the actors of this thread finish their turns.
 async fn turns() {
@@ -199,20 +189,10 @@ async fn a_recorder_that_wants_nothing_counts_as_none() {
     assert_eq!(target.call(Msg::Ask).await, Ok(0));
 }
 
-/// Every series, with its labels and values.
 #[tokio::test]
-async fn recorders_of_both_versions_get_the_same() {
-    let (new, old) = (Sums::default(), Sums::default());
-    let _new = metrics::set_default_local_recorder(&new);
-    let _old = metrics_0_24::set_default_local_recorder(&old);
-    one_run().await;
-    assert_eq!(*new.0.lock().unwrap(), *old.0.lock().unwrap());
-}
-
-#[tokio::test]
-async fn a_recorder_of_the_older_version_gets_every_series_by_itself() {
-    let old = Sums::default();
-    let _old = metrics_0_24::set_default_local_recorder(&old);
+async fn a_recorder_gets_every_series() {
+    let sums = Sums::default();
+    let _recorder = metrics::set_default_local_recorder(&sums);
     one_run().await;
     let expected = [
         "mobula_actors",
@@ -224,7 +204,7 @@ async fn a_recorder_of_the_older_version_gets_every_series_by_itself() {
         "mobula_turn_seconds count",
         "mobula_turn_seconds sum",
     ];
-    assert_eq!(old.names(), expected);
+    assert_eq!(sums.names(), expected);
 }
 
 /// An actor that handles one message and ends.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
 use mobula_actors::id::NodeId;
-use mobula_actors::observe::Counter;
+use metrics::counter;
 use mobula_actors::{Fault, protocol};
 use mobula_net::Verb;
 use mobula_node::{Extension, NodeBuilder, StatusTable, WeakNode, extension};
@@ -123,7 +123,7 @@ impl Extension for Python {
         if let Some(roster) = self.roster.get() {
             self.gauges.lock().report(roster.census());
             // An alert sees the first kill only if the counter existed before.
-            Counter::of(KILLS_METRIC, &[]).increment(0);
+            counter!(KILLS_METRIC).increment(0);
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::observe::Gauge;
+use metrics::gauge;
 use mobula_actors::{Fault, Reply, RunState, protocol};
 use mobula_net::Verb;
 use mobula_node::{Member, Node, Standing, StatusTable, WeakNode};
@@ -145,15 +145,15 @@ impl mobula_node::Extension for Serving {
         let snapshots = self.snapshots();
         for service in &snapshots {
             let pause = service.rollout_pause(SystemTime::now()).unwrap_or_default();
-            let labels = [("service", service.name.as_str())];
-            Gauge::of("mobula_serve_rollout_pause_seconds", &labels).set(pause.as_secs_f64());
+            let labels = [("service", service.name.clone())];
+            gauge!("mobula_serve_rollout_pause_seconds", &labels).set(pause.as_secs_f64());
         }
         let mut down = BTreeSet::from_iter(self.problems.lock().keys().cloned());
         down.extend(snapshots.iter().filter(|it| !it.is_ready).map(|it| it.name.clone()));
         // A service that has been stopped is no longer down.
         let before = std::mem::replace(&mut *self.down.lock(), down.clone());
         for service in snapshots.iter().map(|it| &it.name).chain(&before).chain(&down) {
-            let gauge = Gauge::of("mobula_serve_down", &[("service", service.as_str())]);
+            let gauge = gauge!("mobula_serve_down", "service" => service.clone());
             gauge.set(f64::from(u8::from(down.contains(service))));
         }
     }

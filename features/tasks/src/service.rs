@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::observe::Gauge;
+use metrics::gauge;
 use mobula_actors::{DEADLINE_MAX, Fault, OnPartition, SpawnBoxed, Wire};
 use mobula_environments::{DriverRequest, Python};
 use mobula_keyed::{KeyedBuilder, KeyedOptions};
@@ -237,7 +237,7 @@ impl Extension for TaskService {
                 ("done", task.done),
                 ("failed", task.failed),
             ] {
-                Gauge::of("mobula_tasks", &[("task", &task.name), ("state", state)])
+                gauge!("mobula_tasks", "task" => task.name.clone(), "state" => state)
                     .set(count as f64);
             }
         }

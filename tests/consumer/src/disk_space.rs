@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use mobula::actors::observe::Gauge;
+use mobula::metrics::gauge;
 use mobula::net::Verb;
 use mobula::node::{Service, Standing, WeakNode};
 use mobula::prelude::*;
@@ -71,7 +71,7 @@ impl Service for DiskSpace {
 
     fn report_metrics(&self) {
         if let Ok(bytes) = self.free_bytes() {
-            Gauge::of("consumer_disk_free_bytes", &[]).set(bytes as f64);
+            gauge!("consumer_disk_free_bytes").set(bytes as f64);
         }
     }
 

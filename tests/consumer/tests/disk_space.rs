@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mobula::metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit};
 use mobula::metrics;
 use mobula::net::{Certificate, ClusterKey, Identity, Rights};
 use mobula::prelude::*;
@@ -67,13 +68,7 @@ async fn a_node_does_not_start_without_its_services() {
 /// A recorder that passes on which gauges are registered.
 struct Gauges(UnboundedSender<String>);
 
-/// Makes `Gauges` a recorder of one version of the crate `metrics`.
-macro_rules! recorder {
-    ($metrics:ident) => {
-        const _: () = {
-            use $metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit};
-
-            impl $metrics::Recorder for Gauges {
+            impl metrics::Recorder for Gauges {
                 fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
                 fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
                 fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
@@ -88,24 +83,15 @@ macro_rules! recorder {
                     Histogram::noop()
                 }
             }
-        };
-    };
-}
-recorder!(metrics);
-recorder!(metrics_0_24);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_reports_metrics_to_recorders_of_both_versions() {
-    let (told, new) = unbounded_channel();
+async fn a_service_reports_metrics_to_the_recorder() {
+    let (told, mut heard) = unbounded_channel();
     metrics::set_global_recorder(Gauges(told)).unwrap();
-    let (told, old) = unbounded_channel();
-    metrics_0_24::set_global_recorder(Gauges(told)).unwrap();
     let node = Node::builder().with(DiskSpace::of(std::env::temp_dir())).start().await.unwrap();
-    for mut heard in [new, old] {
-        let reported = tokio::time::timeout(PATIENCE, async {
-            while heard.recv().await.unwrap() != "consumer_disk_free_bytes" {}
-        });
-        assert!(reported.await.is_ok());
-    }
+    let reported = tokio::time::timeout(PATIENCE, async {
+        while heard.recv().await.unwrap() != "consumer_disk_free_bytes" {}
+    });
+    assert!(reported.await.is_ok());
     node.stop().await;
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::observe::{Counter, Gauge};
+use metrics::{Counter, Gauge, counter, gauge};
 use mobula_actors::{DeadLetter, Engine, Group, SpawnBoxed, Why};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell};
@@ -142,9 +142,9 @@ impl Relay {
         });
         let pump = Pump {
             relay: relay.clone(),
-            subscriptions: Gauge::of("mobula_topic_subscriptions", &[]),
-            published: Counter::of("mobula_topic_published_total", &[]),
-            delivered: Counter::of("mobula_topic_delivered_total", &[]),
+            subscriptions: gauge!("mobula_topic_subscriptions"),
+            published: counter!("mobula_topic_published_total"),
+            delivered: counter!("mobula_topic_delivered_total"),
             reported: (0, 0),
         };
         relay.engine().runtime().spawn_boxed(pump.run());
@@ -226,7 +226,7 @@ impl Relay {
                 self.report_lost(subscriber, Why::Incompatible(why.to_string()), 1);
             }
             Missed::Interrupted => {
-                Counter::of("mobula_topic_interruptions_total", &[]).increment(1)
+                counter!("mobula_topic_interruptions_total").increment(1)
             }
         }
     }
@@ -234,7 +234,7 @@ impl Relay {
     pub(super) fn report_lost(&self, receiver: ActorId, why: Why, messages: u64) {
         if messages > 0 {
             self.counts.missed.fetch_add(messages, Ordering::Relaxed);
-            Counter::of("mobula_topic_missed_total", &[]).increment(messages);
+            counter!("mobula_topic_missed_total").increment(messages);
             let name = format!("the topic {:?}", self.name());
             self.engine().report_dead_letter(DeadLetter::new(receiver, name, why, messages));
         }

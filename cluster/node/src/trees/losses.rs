@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use mobula_actors::SpawnBoxed;
 use mobula_actors::id::NodeId;
-use mobula_actors::observe::Counter;
+use metrics::counter;
 use mobula_decisions::council::Council;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ pub(crate) struct Losses(Mutex<VecDeque<(String, &'static str, Instant)>>);
 impl Losses {
     /// Reports a loss (LO-2). `what` continues a sentence about the tree.
     pub(super) fn report(&self, tree: &str, what: &'static str) {
-        Counter::of("mobula_tree_losses_total", &[]).increment(1);
+        counter!("mobula_tree_losses_total").increment(1);
         self.show(tree, what);
     }
 

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use mobula_actors::Fault;
-use mobula_actors::observe::Counter;
+use metrics::counter;
 use mobula_node::{Node, NodeConfig, NodeError, StatusTable, StatusValue, extension};
 use mobula_platform::pressure::{MemoryLimits, Pressure};
 use mobula_resources::process::roster::{Candidate, Purpose, Roster, Work};
@@ -198,7 +198,7 @@ fn end_cheapest(roster: &Roster, findings: &Findings, pressure: &Pressure) {
         chosen.private_bytes >> 20
     );
     *findings.last_end.lock() = Some((SystemTime::now(), format!("{} {verdict}", name_of(chosen))));
-    Counter::of(KILLS_METRIC, &[]).increment(1);
+    counter!(KILLS_METRIC).increment(1);
     roster.end(chosen.pid, verdict);
 }
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use mobula_actors::observe::Gauge;
+use metrics::gauge;
 use mobula_node::{StatusTable, StatusValue};
 use mobula_resources::process::roster::{Census, Measured, Purpose};
 
@@ -56,10 +56,10 @@ impl Gauges {
             totals.cpu_milli += process.cpu_milli;
         }
         for (Purpose { work, owner }, totals) in &self.0 {
-            let labels = [("work", &*work.to_string()), ("owner", owner)];
-            Gauge::of("mobula_worker_processes", &labels).set(totals.processes.into());
-            Gauge::of("mobula_worker_memory_bytes", &labels).set(totals.memory_bytes as f64);
-            Gauge::of("mobula_worker_cpu_used_cores", &labels).set(totals.cpu_milli as f64 / 1e3);
+            let labels = [("work", work.to_string()), ("owner", owner.to_string())];
+            gauge!("mobula_worker_processes", &labels).set(totals.processes);
+            gauge!("mobula_worker_memory_bytes", &labels).set(totals.memory_bytes as f64);
+            gauge!("mobula_worker_cpu_used_cores", &labels).set(totals.cpu_milli as f64 / 1e3);
         }
     }
 }

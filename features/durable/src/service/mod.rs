@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
 use mobula_actors::id::NodeId;
-use mobula_actors::observe::{Counter, Gauge};
+use metrics::{counter, gauge};
 use mobula_actors::{Fault, SpawnBoxed, Wire};
 use mobula_keyed::journal::refusals;
 use mobula_keyed::sharding::{Directory, shard_of};
@@ -371,14 +371,14 @@ impl Extension for Durable {
 
     fn report_metrics(&self) {
         let status = self.snapshot();
-        Gauge::of("mobula_durable_active", &[]).set(status.active as f64);
-        Gauge::of("mobula_durable_commit_seconds", &[]).set(status.latency.as_secs_f64());
-        Gauge::of("mobula_durable_journal_up", &[])
+        gauge!("mobula_durable_active").set(status.active as f64);
+        gauge!("mobula_durable_commit_seconds").set(status.latency.as_secs_f64());
+        gauge!("mobula_durable_journal_up")
             .set(f64::from(u8::from(status.problem.is_none())));
         let stuck = self.started.get().map_or(0, |started| started.stuck.load(Ordering::Relaxed));
-        Gauge::of("mobula_durable_stuck", &[]).set(stuck as f64);
+        gauge!("mobula_durable_stuck").set(stuck as f64);
         // An alert sees the first failure only if the counter existed before.
-        Counter::of(FAILED_METRIC, &[]).increment(0);
+        counter!(FAILED_METRIC).increment(0);
     }
 
     async fn drain(&self, _: Duration) {

@@ -15,7 +15,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::observe::Counter;
+use metrics::counter;
 use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde_bytes::ByteBuf;
@@ -413,7 +413,7 @@ impl Execution {
             state.tell_parent(&self.name, parent, result.clone(), at, exception);
         }
         if result.as_ref().is_err_and(|error| *error != StepError::Cancelled) {
-            Counter::of(FAILED_METRIC, &[]).increment(1);
+            counter!(FAILED_METRIC).increment(1);
         }
         state.record(Entry::Ended { result, at });
         if !state.history.may_go_on() {

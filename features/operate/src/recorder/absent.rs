@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mobula_actors::observe::Gauge;
+use metrics::gauge;
 use mobula_node::{Node, NodeConfig, Standing, StatusTable, StatusValue, extension};
 
 use crate::report::{DECLARED_ACTORS, Departure, HISTORY, declared_actors, now_us};
@@ -29,14 +29,14 @@ pub(super) fn tables(node: &Node, departures: Vec<Departure>) -> Vec<StatusTable
 
 pub(super) fn report(node: &Node, departures: Vec<Departure>) {
     let longest = missing(node, departures).last().map(|departure| since(departure.unix_us));
-    Gauge::of("mobula_members_missing_seconds", &[]).set(longest.unwrap_or_default().as_secs_f64());
+    gauge!("mobula_members_missing_seconds").set(longest.unwrap_or_default().as_secs_f64());
     let running = running(node);
     // Every node has the metrics of the alerts, so that a missing one means a fault of the monitoring.
     if running.is_empty() {
-        Gauge::of("mobula_declared_actor_running", &[]).set(0.0);
+        gauge!("mobula_declared_actor_running").set(0.0);
     }
     for (name, count) in running {
-        Gauge::of("mobula_declared_actor_running", &[("actor", name.as_str())]).set(count as f64);
+        gauge!("mobula_declared_actor_running", "actor" => name).set(count as f64);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use mobula_actors::observe::Gauge;
+use metrics::gauge;
 use mobula_net::Certificate;
 use mobula_node::{StatusTable, StatusValue};
 
@@ -16,7 +16,7 @@ const WARNING_TIME_MAX: Duration = Duration::from_hours(14 * 24);
 /// The file is read each time, since it can be renewed while the node runs.
 pub(super) fn report(file: &Path) {
     if let Ok(certificate) = Certificate::load(file) {
-        Gauge::of("mobula_certificate_expiry_seconds", &[]).set(certificate.expires_s() as f64);
+        gauge!("mobula_certificate_expiry_seconds").set(certificate.expires_s() as f64);
     }
 }
 

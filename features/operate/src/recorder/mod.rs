@@ -20,7 +20,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::id::NodeId;
-use mobula_actors::observe::{Counter, Gauge, Probe};
+use mobula_actors::observe::Probe;
+use metrics::{counter, gauge};
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_net::Verb;
 use mobula_node::{Extension, Node, Standing, WeakNode, extension};
@@ -166,7 +167,7 @@ impl Extension for Recorder {
     fn report_metrics(&self) {
         self.certificate_file.iter().for_each(|file| certificate::report(file));
         let Some(node) = self.records.node() else { return };
-        let set = |name, value: f64| Gauge::of(name, &[]).set(value);
+        let set = |name: &'static str, value: f64| gauge!(name).set(value);
         let (now, store) = (self.records.history.lock().latest(), node.store().usage());
         set("mobula_node_cpu_used_cores", now.cpu_milli as f64 / 1e3);
         set("mobula_node_memory_used_bytes", now.memory_bytes as f64);
@@ -186,11 +187,11 @@ impl Extension for Recorder {
         let departures = self.records.copies.lock().departures();
         absent::report(&node, departures);
         // The alert needs a value from before the first loss.
-        Counter::of("mobula_tree_losses_total", &[]).increment(0);
+        counter!("mobula_tree_losses_total").increment(0);
         let mut died = std::mem::take(&mut *self.died.lock());
         // A script that is killed is no loss to the cluster.
         died.retain(|node| !members.iter().any(|it| it.node == *node && it.is_visitor()));
-        Counter::of("mobula_members_died_total", &[]).increment(died.len() as u64);
+        counter!("mobula_members_died_total").increment(died.len() as u64);
     }
 
     fn node_died(&self, node: NodeId) {

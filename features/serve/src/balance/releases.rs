@@ -2,7 +2,7 @@
 
 use mobula_actors::Protocol;
 use mobula_actors::id::NodeId;
-use mobula_actors::observe::{Counter, Gauge};
+use metrics::{counter, gauge};
 use mobula_node::{Member, WeakNode};
 
 use crate::balance::{Balancer, STABLE};
@@ -45,11 +45,11 @@ impl Release {
     }
 
     pub(super) fn report(&self, service: &str) {
-        let labels = [("service", service), ("release", &self.name)];
+        let labels = [("service", service.to_owned()), ("release", self.name.clone())];
         let (requests, errors) = (self.requests - self.reported.0, self.errors - self.reported.1);
-        Gauge::of("mobula_serve_release_replicas", &labels).set(self.replicas as f64);
-        Counter::of("mobula_serve_release_requests_total", &labels).increment(requests);
-        Counter::of("mobula_serve_release_errors_total", &labels).increment(errors);
+        gauge!("mobula_serve_release_replicas", &labels).set(self.replicas as f64);
+        counter!("mobula_serve_release_requests_total", &labels).increment(requests);
+        counter!("mobula_serve_release_errors_total", &labels).increment(errors);
     }
 }
 

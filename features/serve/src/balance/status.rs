@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mobula_actors::observe::{Counter, Gauge, Histogram};
+use metrics::{counter, gauge, histogram};
 
 /// The state of a service, with the requests made through one handle and its clones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,18 +52,17 @@ impl Meters {
 
     /// Counts a replica that has crashed, hung, failed its health check or failed to start.
     pub(crate) fn count_replica_failure(&self) {
-        let labels = [("service", self.service.as_str()), ("version", self.version)];
-        Counter::of("mobula_serve_replica_failures_total", &labels).increment(1);
+        counter!("mobula_serve_replica_failures_total", &self.labels()).increment(1);
     }
 
     pub(crate) fn report(&self, before: &VersionStatus, now: &VersionStatus, times: &[Duration]) {
-        let labels = [("service", self.service.as_str()), ("version", self.version)];
-        Gauge::of("mobula_serve_replicas", &labels).set(now.replicas as f64);
-        Gauge::of("mobula_serve_open", &labels).set(now.open as f64);
-        Gauge::of("mobula_serve_waiting", &labels).set(now.waiting as f64);
+        let labels = self.labels();
+        gauge!("mobula_serve_replicas", &labels).set(now.replicas as f64);
+        gauge!("mobula_serve_open", &labels).set(now.open as f64);
+        gauge!("mobula_serve_waiting", &labels).set(now.waiting as f64);
         // An alert sees the first failure only if the counter existed before.
-        Counter::of("mobula_serve_replica_failures_total", &labels).increment(0);
-        let seconds = Histogram::of("mobula_serve_request_seconds", &labels);
+        counter!("mobula_serve_replica_failures_total", &labels).increment(0);
+        let seconds = histogram!("mobula_serve_request_seconds", &labels);
         times.iter().for_each(|time| seconds.record(time.as_secs_f64()));
         for (outcome, count) in [
             ("answered", now.answered - before.answered),
@@ -71,8 +70,12 @@ impl Meters {
             ("refused", now.refused - before.refused),
             ("cancelled", now.cancelled - before.cancelled),
         ] {
-            let labels = [labels[0], labels[1], ("outcome", outcome)];
-            Counter::of("mobula_serve_requests_total", &labels).increment(count);
+            let labels = [&labels[..], &[("outcome", outcome.to_owned())]].concat();
+            counter!("mobula_serve_requests_total", &labels).increment(count);
         }
+    }
+
+    fn labels(&self) -> [(&'static str, String); 2] {
+        [("service", self.service.clone()), ("version", self.version.to_owned())]
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use mobula_actors::observe::Counter;
+use metrics::{Counter, counter};
 use mobula_http::HttpError;
 use parking_lot::{Mutex, RwLock};
 
@@ -55,8 +55,8 @@ impl RouteMeter {
             return counter.increment(1);
         }
         let labels =
-            [("service", &*self.service), ("route", &self.route), ("status", status.as_str())];
-        let counter = Counter::of("mobula_serve_responses_total", &labels);
+            [("service", self.service.to_string()), ("route", self.route.to_string()), ("status", status.as_str().to_owned())];
+        let counter = counter!("mobula_serve_responses_total", &labels);
         counter.increment(1);
         self.counters.write().push((status, counter));
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use mobula_actors::observe::Gauge;
+use metrics::{Gauge, gauge};
 use mobula_node::{StatusTable, StatusValue};
 
 use crate::status::{StreamState, StreamStatus};
@@ -95,7 +95,7 @@ pub(super) fn report_metrics(status: Option<StreamStatus>, reported: &mut Option
 }
 
 fn gauges(status: &StreamStatus) -> Vec<(Gauge, f64)> {
-    let stream = ("stream", status.name.as_str());
+    let stream = || status.name.clone();
     let seconds = |time: Option<Millis>| time.map_or(0.0, |time| age(time).as_secs_f64());
     let is = |state| f64::from(u8::from(status.state == state));
     let own = [
@@ -108,14 +108,14 @@ fn gauges(status: &StreamStatus) -> Vec<(Gauge, f64)> {
         ("mobula_stream_watermark_age_seconds", seconds(status.watermark)),
         ("mobula_stream_checkpoint_age_seconds", seconds(status.checkpoint_at)),
     ];
-    let mut gauges = Vec::from(own.map(|(name, value)| (Gauge::of(name, &[stream]), value)));
+    let mut gauges = Vec::from(own.map(|(name, value)| (gauge!(name, "stream" => stream()), value)));
     for partition in &status.partitions {
         let gauge =
-            Gauge::of("mobula_stream_lag_records", &[stream, ("partition", &partition.name)]);
+            gauge!("mobula_stream_lag_records", "stream" => stream(), "partition" => partition.name.clone());
         gauges.push((gauge, partition.lag as f64));
     }
     for stage in &status.stages {
-        let of = |name| Gauge::of(name, &[stream, ("stage", &stage.name)]);
+        let of = |name: &'static str| gauge!(name, "stream" => stream(), "stage" => stage.name.clone());
         gauges.push((of("mobula_stream_busy_ratio"), stage.busy));
         gauges.push((of("mobula_stream_state_bytes"), stage.bytes as f64));
     }

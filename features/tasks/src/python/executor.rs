@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::future::OptionFuture;
 use futures::stream::FuturesOrdered;
 use mobula_actors::carrier::BoxFuture;
-use mobula_actors::observe::Counter;
+use metrics::counter;
 use mobula_actors::{Exit, Fault};
 use mobula_environments::Work;
 use mobula_resources::store::Store;
@@ -270,8 +270,8 @@ impl Python {
             }
             Event::Ran(task, runs, time) => {
                 if !self.runs_tasks() {
-                    let labels = [("kind", class_of(&task))];
-                    Counter::of("mobula_messages_handled_total", &labels).increment(runs);
+                    let labels = [("kind", class_of(&task).to_owned())];
+                    counter!("mobula_messages_handled_total", &labels).increment(runs);
                 }
                 self.lane.record_all(task, runs, time);
             }

@@ -1,10 +1,10 @@
 //! Passes the metrics of Python programs to the recorder of their node.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 
 use mobula_actors::Fault;
-use mobula_actors::observe::Gauge;
+use metrics::{Gauge, gauge};
 use parking_lot::Mutex;
 use serde::Deserialize;
 
@@ -29,8 +29,6 @@ enum Operation {
 #[derive(Default)]
 struct Recorded {
     gauges: HashMap<Series, Gauge>,
-    /// The recorder takes only names that last as long as the program.
-    names: HashSet<&'static str>,
 }
 
 /// Applies all changes that it can, and returns the error of the first one that is refused.
@@ -52,10 +50,8 @@ impl Recorded {
     fn gauge(&mut self, series: Series) -> Result<&Gauge, Fault> {
         if !self.gauges.contains_key(&series) {
             self.check(&series)?;
-            let labels =
-                series.1.iter().map(|(label, value)| (self.lasting(label), value.as_str()));
-            let labels = Vec::from_iter(labels);
-            let gauge = Gauge::of(self.lasting(&series.0), &labels);
+            let (name, labels) = &series;
+            let gauge = gauge!(name.clone(), labels);
             self.gauges.insert(series.clone(), gauge);
         }
         Ok(&self.gauges[&series])
@@ -74,11 +70,5 @@ impl Recorded {
             return Ok(());
         };
         Err(Fault::new(format!("cannot record the metric {name:.100}: {why}")))
-    }
-
-    fn lasting(&mut self, name: &str) -> &'static str {
-        let name = self.names.get(name).copied().unwrap_or_else(|| name.to_owned().leak());
-        self.names.insert(name);
-        name
     }
 }
