@@ -242,7 +242,7 @@ pub struct CallId {
 }
 
 /// The payloads of a message by index. A single one needs no allocation.
-pub type Payloads = SmallVec<[Bytes; 1]>;
+pub type Payloads = SmallVec<Bytes, 1>;
 
 // The carrier of the innermost message that is being encoded or decoded.
 scoped_thread_local!(static CARRIER: Arc<dyn Carrier>);

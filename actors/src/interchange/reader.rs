@@ -20,9 +20,9 @@ const FIELDS_IN_BYTES_MAX: usize = 256;
 pub(super) struct Reader<'de> {
     pub(super) rest: &'de [u8],
     /// What is read before `rest`, the last item first.
-    ahead: SmallVec<[Item<'de>; 3]>,
+    ahead: SmallVec<Item<'de>, 3>,
     /// The values that have begun and not ended, the innermost last.
-    open: SmallVec<[Open; 8]>,
+    open: SmallVec<Open, 8>,
     depth: usize,
 }
 

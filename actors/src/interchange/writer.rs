@@ -16,7 +16,7 @@ pub(super) struct Writer<'a> {
     bytes: &'a mut Vec<u8>,
     expected: Cell<Expected>,
     /// The sequences and maps that have begun and not ended, the innermost last.
-    open: SmallVec<[Header; 8]>,
+    open: SmallVec<Header, 8>,
 }
 
 /// What the next part must be.

@@ -27,7 +27,7 @@ const SPARE_BYTES_MAX: usize = 4 << 10;
 /// The context of a value that is being encoded.
 pub(crate) struct EncodeContext<'a> {
     pub(crate) carrier: &'a Arc<dyn Carrier>,
-    pub(crate) calls: &'a mut SmallVec<[CallId; 1]>,
+    pub(crate) calls: &'a mut SmallVec<CallId, 1>,
     pub(crate) rollbacks: &'a mut Rollbacks,
     pub(crate) mode: Mode,
     pub(super) payloads: &'a mut Payloads,

@@ -54,7 +54,7 @@ pub struct Outgoing {
     /// The calls that wait for an answer to this message. If it is refused, calls from the sending
     /// node must be answered `Rejected`, and those from other nodes `Unknown`, because they were
     /// forwarded (W-3).
-    pub calls: SmallVec<[CallId; 1]>,
+    pub calls: SmallVec<CallId, 1>,
     /// The protocol of a message to an actor; `None` for answers and arguments.
     pub schema: Option<&'static Schema>,
     /// Whether `head` is encoded with names. Only a carrier that takes names gets such a message.
@@ -70,7 +70,7 @@ pub struct Outgoing {
 /// The registrations of an encoded message, which are undone when this is dropped (W-1).
 #[derive(Default)]
 pub(crate) struct Rollbacks {
-    registrations: SmallVec<[Arc<dyn Rollback>; 1]>,
+    registrations: SmallVec<Arc<dyn Rollback>, 1>,
     /// The bytes are of no use to anybody, unless the message is sent after all.
     pub(super) is_withdrawn: bool,
 }

@@ -138,7 +138,7 @@ struct Reader<'de> {
     /// The number of a variant, until its enum has asked for it.
     variant: Option<u32>,
     /// How many parts are left of each value that has begun and not ended, the innermost last.
-    left: SmallVec<[usize; 8]>,
+    left: SmallVec<usize, 8>,
 }
 
 impl<'de> Reader<'de> {

@@ -64,7 +64,7 @@ struct Reader<'de, 's> {
     /// The name or number of a variant, until its enum has asked for it.
     identifier: Option<Token<'de>>,
     /// The values that have begun and not ended, the innermost last.
-    open: SmallVec<[Open<'de>; 8]>,
+    open: SmallVec<Open<'de>, 8>,
     /// Where the first value was refused.
     failed_at: Option<String>,
     left_out: Vec<String>,

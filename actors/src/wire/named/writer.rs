@@ -19,7 +19,7 @@ pub(crate) fn write(value: &dyn Encode, bytes: &mut Vec<u8>) -> Result<(), Strin
 struct Writer<'a> {
     bytes: &'a mut Vec<u8>,
     /// The values whose count is written at their end, the innermost last.
-    open: SmallVec<[Open; 8]>,
+    open: SmallVec<Open, 8>,
     run: Run,
 }
 

@@ -71,7 +71,7 @@ pub(crate) struct MessageHead {
     /// The remaining time of a call when it was written, in microseconds; `None` for casts.
     pub(crate) rest_us: Option<u64>,
     /// The calls that this message must answer: `None` stands for the sender's own node.
-    pub(crate) calls: SmallVec<[(Option<Box<NodeId>>, u64); 1]>,
+    pub(crate) calls: SmallVec<(Option<Box<NodeId>>, u64), 1>,
     pub(crate) parts: Parts,
 }
 
@@ -130,7 +130,7 @@ pub(crate) struct FitsHead {
 pub(crate) struct Parts {
     /// The encoded value is too large for the head and is the first part of the payload.
     body_behind: bool,
-    sizes: SmallVec<[u32; 4]>,
+    sizes: SmallVec<u32, 4>,
 }
 
 /// Allows the receiver of this frame to send more messages to an actor.

@@ -61,7 +61,7 @@ struct Trace {
     #[serde(skip)]
     is_expected: bool,
     #[serde(skip)]
-    long_path: SmallVec<[u8; 32]>,
+    long_path: SmallVec<u8, 32>,
 }
 
 /// A stamp in the journal and between nodes.
@@ -71,7 +71,7 @@ struct Stored {
     time: Millis,
     cause: Cause,
     offset: u64,
-    path: SmallVec<[u8; 16]>,
+    path: SmallVec<u8, 16>,
     #[serde(default)]
     trace: Option<Box<Trace>>,
 }
@@ -284,9 +284,9 @@ impl Stamp {
     fn extend_long_path(&mut self, bytes: &[u8]) {
         let path = &mut self.trace.get_or_insert_default().long_path;
         if let Some(short) = self.short_path.get(..usize::from(self.length)) {
-            (*path, self.length) = (SmallVec::from_slice(short), IS_LONG);
+            (*path, self.length) = (SmallVec::from_slice_copy(short), IS_LONG);
         }
-        path.extend_from_slice(bytes);
+        path.extend_from_slice_copy(bytes);
     }
 
     fn branch_off(&mut self, maker: u64, index: u64) {
@@ -315,7 +315,7 @@ impl From<Stored> for Stamp {
 impl From<Stamp> for Stored {
     #[inline]
     fn from(stamp: Stamp) -> Self {
-        let path = SmallVec::from_slice(stamp.path());
+        let path = SmallVec::from_slice_copy(stamp.path());
         let Stamp { time, cause, offset, trace, .. } = stamp;
         Self { time, cause, offset, path, trace }
     }

@@ -28,7 +28,7 @@ pub(crate) struct Sieve {
 /// Where the results on one thread have gone.
 pub(crate) struct Passages {
     /// The span and the destination of each, by the place that it has passed and its [`Origin::source`].
-    by_source: HashMap<(u64, u64), SmallVec<[(Range<Millis>, u64); 1]>>,
+    by_source: HashMap<(u64, u64), SmallVec<(Range<Millis>, u64), 1>>,
     count: usize,
     /// Results of windows that begin before this time may be missing.
     pub(crate) known_from: Millis,

@@ -14,7 +14,7 @@ use super::{encode, is_behind, part_sizes};
 
 /// An encoded head, or its beginning.
 #[derive(Default)]
-pub(crate) struct EncodedHead(SmallVec<[u8; 64]>);
+pub(crate) struct EncodedHead(SmallVec<u8, 64>);
 
 impl EncodedHead {
     /// Returns the beginning of all heads for this run of an actor.
@@ -36,7 +36,7 @@ impl EncodedHead {
         outgoing: &Outgoing,
         here: &NodeId,
     ) {
-        self.0.extend_from_slice(to);
+        self.0.extend_from_slice_copy(to);
         self.0.push(rest_us.is_some().into());
         if let Some(rest_us) = rest_us {
             self.varint(rest_us);
@@ -46,7 +46,7 @@ impl EncodedHead {
             if call.origin == *here {
                 self.0.push(0);
             } else {
-                self.0.extend_from_slice(&encode(&Some(call.origin)));
+                self.0.extend_from_slice_copy(&encode(&Some(call.origin)));
             }
             self.varint(call.number);
         }

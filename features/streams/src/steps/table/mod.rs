@@ -100,12 +100,12 @@ impl<S> StateTable<S> {
     /// Brings the entries of some keys into the cache. In tight loops, their misses overlap.
     pub(crate) fn prefetch(&self, keys: &[impl AsRef<str>]) {
         let shards = keys.iter().map(|key| &self.shards[usize::from(shard_of(key.as_ref()))]);
-        let shards: SmallVec<[_; PREFETCHED_KEYS]> = shards.collect();
+        let shards: SmallVec<_, PREFETCHED_KEYS> = shards.collect();
         let entries = shards
             .iter()
             .zip(keys)
             .filter_map(|(shard, key)| shard.entries.get_key_value(&SameHash(key.as_ref())));
-        let entries: SmallVec<[_; PREFETCHED_KEYS]> = entries.collect();
+        let entries: SmallVec<_, PREFETCHED_KEYS> = entries.collect();
         for (key, entry) in entries {
             let state = match &entry.state {
                 State::Stored(bytes) => bytes.first().zip(bytes.last()).map(|(a, b)| a ^ b),
