@@ -231,7 +231,7 @@ impl<M: Send + 'static> Group<M> {
         self.follow(actor, member, false);
         // An actor that had already ended has been removed by now.
         let joined = self.0.state().member(id).is_some_and(|member| member.by.contains(&me));
-        if joined { Ok(()) } else { Err(GroupError::Ended) }
+        joined.ok_or(GroupError::Ended)
     }
 
     /// Removes `actor` if it joined on this node.

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use mobula_actors::Exit;
 use metrics::counter;
+use mobula_actors::Exit;
 use tokio::sync::Notify;
 
 use crate::event::Event;

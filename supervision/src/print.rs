@@ -50,7 +50,7 @@ impl Row {
             (None, child) => child.as_ref().map_or("", |child| short(child.kind)).into(),
         };
         let state = child.as_ref().map_or("running", |child| child.state.name());
-        let more = child.as_ref().map(more).unwrap_or_default();
+        let more = child.as_ref().map_or_default(more);
         Self { name: format!("{:indent$}{name}", ""), state, what, more }
     }
 }

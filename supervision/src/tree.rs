@@ -277,7 +277,7 @@ impl Tree {
     /// Lists the children of the supervisor in start order; empty once the tree has stopped.
     pub async fn children(&self) -> Vec<ChildInfo> {
         let snapshot = self.ask(|reply| Msg::Snapshot { dynamic_max: usize::MAX, reply }).await;
-        snapshot.map(|snapshot| snapshot.children).unwrap_or_default()
+        snapshot.map_or_default(|snapshot| snapshot.children)
     }
 
     /// Stops a child and waits until it has ended. The child is kept, unless it is temporary, and
@@ -393,7 +393,7 @@ impl Tree {
 
     /// Converts a path from the root into one from here.
     pub(crate) fn within<'a>(&self, id: &'a str) -> &'a str {
-        id.strip_prefix(&self.path).unwrap_or(id)
+        id.trim_prefix(&self.path)
     }
 
     fn ended(&self) -> oneshot::Receiver<mobula_actors::Exit> {

@@ -262,7 +262,7 @@ async fn admitted_nodes_meet_and_strangers_do_not_and_the_revoked_are_thrown_out
     assert!(sees(&a, 2).await && sees(&b, 2).await);
 
     let c = node(&folder, "c", Some(&a)).start().await.unwrap();
-    let is_denied = || (a.counts().denied > 0).then_some(()).ok_or("the stranger was not denied");
+    let is_denied = || (a.counts().denied > 0).ok_or("the stranger was not denied");
     eventually_within(PATIENCE, is_denied).await;
     assert_eq!((a.members().len(), c.members().len()), (2, 1));
     // Somebody else's certificate is of no use.
@@ -343,7 +343,8 @@ async fn a_cluster_is_looked_at_with_a_key_that_may_do_nothing_else() {
     let missing = folder.fails(&line("status", "nobody", ""));
     assert!(missing.contains("mobula keygen"), "{missing}");
     let nowhere = "/ip4/127.0.0.1/udp/7000";
-    let bad = folder.fails(&format!("tree --address {nowhere} --key eyes.key --certificate eyes.cert"));
+    let bad =
+        folder.fails(&format!("tree --address {nowhere} --key eyes.key --certificate eyes.cert"));
     assert!(bad.contains("/p2p/KEY"), "{bad}");
     assert_eq!((a.members().len(), b.members().len()), (2, 2));
     tree.stop(PATIENCE).await;

@@ -227,7 +227,8 @@ mod on_each_gpu {
             let lender = node.spawn(spec()).await.unwrap();
             let user = node.spawn(spec()).await.unwrap();
             for x in [2.0_f32, 3.0] {
-                let lent = lender.call(|reply| Msg::Lend(x, reply)).timeout(PATIENCE).await.unwrap();
+                let lent =
+                    lender.call(|reply| Msg::Lend(x, reply)).timeout(PATIENCE).await.unwrap();
                 let square = user.call(|reply| Msg::Square(lent, reply)).timeout(PATIENCE).await;
                 let (x2, x3) = (x * x, x * x * x);
                 assert_eq!(square, Ok(vec![x2 * x2 + x2, x3 + x, x3 + x, x2 + 1.0]));

@@ -78,7 +78,8 @@ async fn messages_and_answers_reopen_a_connection_and_keep_their_order() {
 async fn placement_reaches_every_node_and_refuses_what_none_could_hold() {
     let nodes = large().await;
     let spawn = |demand| {
-        nodes[0].spawn(Puppet::spec(Make::Plain).needs(demand).anywhere().placement_timeout(PATIENCE))
+        nodes[0]
+            .spawn(Puppet::spec(Make::Plain).needs(demand).anywhere().placement_timeout(PATIENCE))
     };
     let mut actors = Vec::new();
     for number in 0..NODES {

@@ -77,8 +77,9 @@ async fn objects_on_the_same_host_are_read_without_waiting_and_outlast_their_ref
     }
     let nodes = cluster(2, |_, builder| builder.host::<Puppet>()).await;
     let owner = puppet(&nodes[0], &nodes[1]).await;
-    let put =
-        async |bytes| owner.call(|reply| Msg::Put(bytes, 0, reply)).timeout(PATIENCE).await.unwrap();
+    let put = async |bytes| {
+        owner.call(|reply| Msg::Put(bytes, 0, reply)).timeout(PATIENCE).await.unwrap()
+    };
     let first = put(MIB as u32).await.get().await.unwrap();
     let second = put(MIB as u32).await.get().into_future().now_or_never().unwrap().unwrap();
     eventually("the references are gone", || objects(&nodes[1]) == 0).await;

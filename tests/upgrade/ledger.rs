@@ -160,7 +160,10 @@ async fn start() -> Result<(Node, Option<SupervisorSpec>), Box<dyn Error>> {
 async fn write(account: ActorRef<LedgerMsg>, load: Arc<Load>) -> Result<(), String> {
     let mut answered = Vec::new();
     for number in (0..).take_while(|_| !load.is_over.load(Ordering::SeqCst)) {
-        match account.call(|reply| LedgerMsg::Store(Entry { number }, reply)).timeout(PATIENCE).await
+        match account
+            .call(|reply| LedgerMsg::Store(Entry { number }, reply))
+            .timeout(PATIENCE)
+            .await
         {
             Ok(()) => answered.push(u64::from(number)),
             Err(error) => {

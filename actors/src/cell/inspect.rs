@@ -40,7 +40,7 @@ impl CellState {
             Phase::Ended => RunState::Ended,
         };
         let cold = inner.cold.as_deref();
-        let names = cold.map(|cold| cold.names.clone()).unwrap_or_default();
+        let names = cold.map_or_default(|cold| cold.names.clone());
         let parent = inner.owner.as_deref().and_then(|owner| owner.parent);
         let last_exit = cold.and_then(|cold| cold.last_exit.as_deref().cloned());
         drop(inner);

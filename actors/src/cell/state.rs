@@ -109,7 +109,7 @@ impl Inner {
 
     /// Takes a list without allocating the cold state.
     pub(super) fn take<T: Default>(&mut self, list: fn(&mut ColdState) -> &mut T) -> T {
-        self.cold.as_deref_mut().map(|cold| std::mem::take(list(cold))).unwrap_or_default()
+        self.cold.as_deref_mut().map_or_default(|cold| std::mem::take(list(cold)))
     }
 }
 

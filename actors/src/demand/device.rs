@@ -80,7 +80,7 @@ impl GrantedDevices {
     }
 
     pub(crate) fn of(&self, actor: ActorId, epoch: Epoch) -> Vec<DeviceShare> {
-        self.0.get().map(|devices_of| devices_of(actor, epoch)).unwrap_or_default()
+        self.0.get().map_or_default(|devices_of| devices_of(actor, epoch))
     }
 }
 

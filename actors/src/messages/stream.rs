@@ -168,7 +168,7 @@ impl<M: Send + 'static> ActorRef<M> {
 impl<T: Send + 'static> ReplyStream<T> {
     /// Sets the timeout for each item (default 5 s, at most [`DEADLINE_MAX`]).
     // Not `timeout`, which would hide the method of `tokio_stream` from programs that use it.
-    #[doc(alias="timeout")]
+    #[doc(alias = "timeout")]
     pub fn item_timeout(mut self, timeout: Duration) -> Self {
         self.within = timeout.min(DEADLINE_MAX);
         self

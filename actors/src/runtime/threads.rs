@@ -6,6 +6,7 @@
 //! - **TH-3** Every actor ends with the runtime of its engine.
 
 use std::future::{pending, poll_fn};
+use std::mem::DropGuard;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Wake, Waker};
 use std::thread;
@@ -66,7 +67,11 @@ fn on_thread(
     life: BoxFuture<'static, ()>,
 ) -> Result<(), SpawnError> {
     // A thread does not end with its runtime, but a task does, and then kills the actor.
-    let tie = KillOnDrop(Arc::downgrade(cell));
+    let tie = DropGuard::new(Arc::downgrade(cell), |cell| {
+        if let Some(cell) = cell.upgrade() {
+            cell.kill(Exit::Killed);
+        }
+    });
     let tied = runtime.spawn(async move {
         let _tie = tie;
         pending::<()>().await;
@@ -81,16 +86,6 @@ fn on_thread(
         untie.abort();
         SpawnError::Refused(format!("cannot create a thread for the actor: {error}"))
     })
-}
-
-struct KillOnDrop(Weak<dyn Control>);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        if let Some(cell) = self.0.upgrade() {
-            cell.kill(Exit::Killed);
-        }
-    }
 }
 
 /// Polls `life` on blocking threads, once after each wake-up.

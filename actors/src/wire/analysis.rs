@@ -316,7 +316,7 @@ fn read_back(
     let mut written = encode_erased(carrier, value, Mode::POSITIONAL).ok()?;
     let (payloads, mut again): (Payloads, _) = (std::mem::take(&mut written.payloads), Vec::new());
     let mut show = |value: &dyn Encode| {
-        again = encode_erased(carrier, value, Mode::NAMED).map(|it| it.head).unwrap_or_default();
+        again = encode_erased(carrier, value, Mode::NAMED).map_or_default(|it| it.head);
     };
     let place = Place { slot: Slot::Cold("it", &mut Sampled(sampler, &mut show)), sampler: None };
     let read = Reading::Positional

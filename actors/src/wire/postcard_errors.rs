@@ -1,13 +1,11 @@
 //! Puts the errors of postcard into words. It shows only their names, such as `Pop`.
 
-use std::convert::Infallible;
-
 use postcard::{DecodeError, DeserializerError, SerializerError, UnexpectedEnd};
 
 use super::trace::INSTEAD;
 
-pub(super) type ReadError = DeserializerError<UnexpectedEnd, Infallible>;
-pub(super) type WriteError = SerializerError<Infallible, Infallible>;
+pub(super) type ReadError = DeserializerError<UnexpectedEnd, !>;
+pub(super) type WriteError = SerializerError<!, !>;
 
 /// Says why postcard cannot read some bytes.
 #[must_use]

@@ -38,57 +38,57 @@ impl Sum {
     }
 }
 
-            impl metrics::CounterFn for Sum {
-                fn increment(&self, value: u64) {
-                    self.add("", value as f64);
-                }
+impl metrics::CounterFn for Sum {
+    fn increment(&self, value: u64) {
+        self.add("", value as f64);
+    }
 
-                fn absolute(&self, _: u64) {
-                    unreachable!("a counter only grows")
-                }
-            }
+    fn absolute(&self, _: u64) {
+        unreachable!("a counter only grows")
+    }
+}
 
-            impl metrics::GaugeFn for Sum {
-                fn increment(&self, value: f64) {
-                    self.add("", value);
-                }
+impl metrics::GaugeFn for Sum {
+    fn increment(&self, value: f64) {
+        self.add("", value);
+    }
 
-                fn decrement(&self, value: f64) {
-                    self.add("", -value);
-                }
+    fn decrement(&self, value: f64) {
+        self.add("", -value);
+    }
 
-                fn set(&self, _: f64) {
-                    unreachable!("the gauge goes up and down")
-                }
-            }
+    fn set(&self, _: f64) {
+        unreachable!("the gauge goes up and down")
+    }
+}
 
-            impl metrics::HistogramFn for Sum {
-                fn record(&self, value: f64) {
-                    self.add(" sum", value);
-                    self.add(" count", 1.0);
-                }
-            }
+impl metrics::HistogramFn for Sum {
+    fn record(&self, value: f64) {
+        self.add(" sum", value);
+        self.add(" count", 1.0);
+    }
+}
 
-            impl metrics::Recorder for Sums {
-                fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-                fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-                fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+impl metrics::Recorder for Sums {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
-                fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-                    let labels = key.labels().map(|label| (label.key(), label.value()));
-                    Counter::from_arc(self.sum(key.name(), labels))
-                }
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        let labels = key.labels().map(|label| (label.key(), label.value()));
+        Counter::from_arc(self.sum(key.name(), labels))
+    }
 
-                fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-                    let labels = key.labels().map(|label| (label.key(), label.value()));
-                    Gauge::from_arc(self.sum(key.name(), labels))
-                }
+    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
+        let labels = key.labels().map(|label| (label.key(), label.value()));
+        Gauge::from_arc(self.sum(key.name(), labels))
+    }
 
-                fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-                    let labels = key.labels().map(|label| (label.key(), label.value()));
-                    Histogram::from_arc(self.sum(key.name(), labels))
-                }
-            }
+    fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
+        let labels = key.labels().map(|label| (label.key(), label.value()));
+        Histogram::from_arc(self.sum(key.name(), labels))
+    }
+}
 
 /// Lets the actors of this thread finish their turns.
 async fn turns() {

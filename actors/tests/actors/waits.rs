@@ -66,8 +66,9 @@ async fn waits_on_a_thread_of_its_own_end_time_after_time() {
     for origin in 1..=24 {
         let engine = Engine::new(origin, Handle::current());
         let asker = asker(&engine, Spec::on_thread).await;
-        asked
-            .push(tokio::spawn(async move { asker.call(|done| (6, done)).timeout(PATIENCE).await }));
+        asked.push(tokio::spawn(
+            async move { asker.call(|done| (6, done)).timeout(PATIENCE).await },
+        ));
     }
     for asked in asked {
         assert_eq!(asked.await.unwrap(), Ok(()));

@@ -54,7 +54,7 @@ pub(super) struct Admission {
     pub(super) relays: Vec<Multiaddr>,
     /// The members that wait for their turn to be dialled through a relay, each at most once.
     circuits: VecDeque<PeerKey>,
-    out: VecDeque<ToSwarm<std::convert::Infallible, std::convert::Infallible>>,
+    out: VecDeque<ToSwarm<!>>,
 }
 
 struct Dial {
@@ -205,7 +205,7 @@ impl Admission {
 
 impl NetworkBehaviour for Admission {
     type ConnectionHandler = LaneHandler;
-    type ToSwarm = std::convert::Infallible;
+    type ToSwarm = !;
 
     fn handle_pending_inbound_connection(
         &mut self,
@@ -305,10 +305,7 @@ impl NetworkBehaviour for Admission {
         }
     }
 
-    fn poll(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<ToSwarm<Self::ToSwarm, std::convert::Infallible>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, !>> {
         loop {
             self.dial_circuits();
             if let Some(action) = self.out.pop_front() {

@@ -228,7 +228,7 @@ impl Link {
     #[inline]
     pub fn may(&self, verb: Verb) -> Result<(), Denied> {
         let granted = self.0.verbs.load(Ordering::Relaxed) & verb.bit() != 0;
-        if granted { Ok(()) } else { Err(Denied::Verb(verb)) }
+        granted.ok_or(Denied::Verb(verb))
     }
 
     /// Checks whether the peer may start an actor of this kind here. `amounts` returns what all

@@ -5,7 +5,6 @@
 
 use std::{
     collections::HashMap,
-    convert::Infallible,
     future::poll_fn,
     io,
     sync::Arc,
@@ -43,7 +42,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub(super) struct Mdns {
     found: Arc<Found>,
-    _stop: oneshot::Sender<Infallible>,
+    _stop: oneshot::Sender<!>,
 }
 
 type Found = Mutex<HashMap<Multiaddr, Candidate>>;
@@ -94,7 +93,7 @@ impl Mdns {
 }
 
 impl Search {
-    fn run(mut self, stopped: oneshot::Receiver<Infallible>) {
+    fn run(mut self, stopped: oneshot::Receiver<!>) {
         let Err(why) = self.repeat(stopped) else { return };
         match self.started.take() {
             // The start of the node may have been cancelled.
@@ -103,7 +102,7 @@ impl Search {
         }
     }
 
-    fn repeat(&mut self, mut stopped: oneshot::Receiver<Infallible>) -> io::Result<()> {
+    fn repeat(&mut self, mut stopped: oneshot::Receiver<!>) -> io::Result<()> {
         loop {
             // The tasks of libp2p's mDNS outlive their behaviour, and end only with their runtime.
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

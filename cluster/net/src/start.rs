@@ -1,7 +1,6 @@
 //! Assembles libp2p: TCP, Noise, yamux, and a swarm with admission control.
 
 use std::{
-    convert::Infallible,
     error::Error,
     io,
     sync::{Arc, OnceLock},
@@ -114,7 +113,7 @@ async fn run(
     config: &NetConfig,
     hub: Arc<Hub>,
     transport: Secured,
-    behaviour: impl NetworkBehaviour<ToSwarm = Infallible> + Send,
+    behaviour: impl NetworkBehaviour<ToSwarm = !> + Send,
 ) -> Result<Net, NetError> {
     let announced = config.announce.as_deref();
     let announced = announced.map(|address| announce(address, &config.identity)).transpose()?;
@@ -159,7 +158,7 @@ async fn run(
 }
 
 async fn drive(
-    mut swarm: Swarm<impl NetworkBehaviour<ToSwarm = Infallible>>,
+    mut swarm: Swarm<impl NetworkBehaviour<ToSwarm = !>>,
     mut stopped: oneshot::Receiver<()>,
 ) {
     loop {

@@ -201,7 +201,7 @@ impl Scene {
     }
 
     pub(crate) async fn until(&self, what: &str, done: impl Fn(&Cluster) -> bool) {
-        eventually_within(PATIENCE, || done(&self.cluster).then_some(()).ok_or(what)).await;
+        eventually_within(PATIENCE, || done(&self.cluster).ok_or(what)).await;
     }
 
     /// Checks that the node is alive: its own actor answers, and so does a new user actor. The new one

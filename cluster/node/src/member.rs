@@ -43,7 +43,7 @@ impl Node {
     /// The nodes to which this node has a connection at present.
     #[must_use]
     pub fn connections(&self) -> Vec<NodeId> {
-        self.cluster().map(|cluster| cluster.peers.linked()).unwrap_or_default()
+        self.cluster().map_or_default(|cluster| cluster.peers.linked())
     }
 
     /// The number of messages from other nodes that were refused because sender and receiver have
@@ -62,7 +62,7 @@ impl Node {
     /// The nodes in the view of this node, itself first. Empty for a node without a cluster.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
-        self.cluster().map(|cluster| cluster.peers.members()).unwrap_or_default()
+        self.cluster().map_or_default(|cluster| cluster.peers.members())
     }
 
     /// Returns the total and the free capacity of each living node, as this node knows them.

@@ -5,8 +5,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
-use mobula_actors::id::NodeId;
 use metrics::counter;
+use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, protocol};
 use mobula_net::Verb;
 use mobula_node::{Extension, NodeBuilder, StatusTable, WeakNode, extension};

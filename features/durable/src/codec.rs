@@ -148,7 +148,7 @@ impl Sealer {
 
     /// Identifies the key without revealing it; empty without a key.
     pub(crate) fn fingerprint(&self) -> String {
-        self.0.map(|key| blake3::keyed_hash(&key, b"fingerprint").to_string()).unwrap_or_default()
+        self.0.map_or_default(|key| blake3::keyed_hash(&key, b"fingerprint").to_string())
     }
 
     pub(crate) fn seal(&self, actor: &Name, slot: Slot, content: &[u8]) -> Vec<u8> {

@@ -187,8 +187,8 @@ impl Journal {
         let (summary, history) = self.history(&Name::checked(kind, id)?).await?;
         Ok(WorkflowReport {
             summary,
-            budget: history.start.as_ref().map(|start| start.budget.clone()).unwrap_or_default(),
-            input: history.start.map(|start| json(&start.input)).unwrap_or_default(),
+            budget: history.start.as_ref().map_or_default(|start| start.budget.clone()),
+            input: history.start.map_or_default(|start| json(&start.input)),
             output: history.end.and_then(|(result, _)| result.ok()).map(|output| json(&output)),
             used: history.used,
             continued: history.continued,

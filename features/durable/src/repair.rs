@@ -155,7 +155,7 @@ impl Journal {
             return Err(JournalError::Invalid(format!("the id {new_id:?} is taken")));
         }
         // This includes what the original was given later.
-        let budget = history.start.map(|start| start.budget).unwrap_or_default();
+        let budget = history.start.map_or_default(|start| start.budget);
         // The fork has no end to take back, only results.
         let again = |step| Entry::Settled { step, output: None };
         let entries = self.entries(&original).await?.1.into_iter().flat_map(|entry| match entry {

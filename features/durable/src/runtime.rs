@@ -68,7 +68,7 @@ pub(crate) fn is_hosted(node: &Node, kind: &str) -> bool {
 impl Runtime {
     pub(crate) fn new(journal: Journal, context: Context, clock: Clock) -> Self {
         let id = context.node().ok().and_then(|node| node.id());
-        let me = id.as_ref().map(NodeId::to_string).unwrap_or_default();
+        let me = id.as_ref().map_or_default(NodeId::to_string);
         Self {
             committer: Committer::start(journal.store.clone(), &me),
             journal,
@@ -96,7 +96,7 @@ impl Runtime {
     }
 
     pub(crate) fn members(&self) -> Vec<Member> {
-        self.node().map(|node| node.members()).unwrap_or_default()
+        self.node().map_or_default(|node| node.members())
     }
 
     /// Returns the standing of a node, given its name in the journal.

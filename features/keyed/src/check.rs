@@ -114,7 +114,7 @@ impl<A: Kind> Shards<A> {
         let is_own = |key: &String| ready(self.replicas.get(shard_of(key)).ownership.is_some());
         let read = move |key: String| async move {
             let Ok(record) = store.read(kind, &key).await else { return unreadable() };
-            let entry = record.map(Record::into_entry).unwrap_or_default();
+            let entry = record.map_or_default(Record::into_entry);
             let state = entry.state.filter(|_| self.keeper_of(&key).is_none());
             let checkpoint = state.map(|state| stored::names(&state).unwrap_or_default().to_vec());
             (checkpoint, entry.reminders.into_iter().map(|it| it.message).collect())

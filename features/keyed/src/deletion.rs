@@ -139,7 +139,7 @@ impl<A: Kind> Shards<A> {
         version: Version,
         stored: Acknowledge,
     ) {
-        let answers = replica.entries.get(key).map(|it| it.answers.clone()).unwrap_or_default();
+        let answers = replica.entries.get(key).map_or_default(|it| it.answers.clone());
         replica.write(key, Entry { answers, ..Entry::new(version, None) }, stored);
         drop(replica);
         self.replicas.changed.notify_one();

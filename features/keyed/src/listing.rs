@@ -125,7 +125,7 @@ impl<A: Kind> Shards<A> {
         let in_memory = self.replicas.get(shard_of(key)).latest(key).cloned().unwrap_or_default();
         match self.replicas.journal.get() {
             Some((store, kind)) if in_memory.is_deleted() => {
-                Some(store.read(kind, key).await.ok()?.map(Record::into_entry).unwrap_or_default())
+                Some(store.read(kind, key).await.ok()?.map_or_default(Record::into_entry))
             }
             _ => Some(in_memory),
         }

@@ -14,7 +14,6 @@
 //! - **KU-5** A deletion is the checkpoint of the message that has called `ctx.stop()`.
 //! - **KU-6** An actor that calls `ctx.stop()` while it starts for a new key has refused that key and its messages.
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once, Weak};
@@ -264,7 +263,7 @@ impl<A: Kind> Shards<A> {
 
 impl<A: Kind> KeyRun<'_, A> {
     /// Asks the actor to depart when it is idle or evicted. The caller sees its end.
-    async fn work(&self) -> Infallible {
+    async fn work(&self) -> ! {
         tokio::select! {
             biased;
             () = self.inbox.keep_feeding(Inbox::is_evicted) => {}
@@ -282,7 +281,7 @@ impl<A: Kind> KeyRun<'_, A> {
     }
 
     /// Lets the actor depart when it has done nothing for the idle time, has no pipe, and is in no group (KU-3).
-    async fn sleep_when_idle(&self) -> Infallible {
+    async fn sleep_when_idle(&self) -> ! {
         let (mut previous, mut quiet_probes) = (None, 0);
         loop {
             sleep(self.runner.options.idle / IDLE_PROBES).await;
@@ -300,7 +299,7 @@ impl<A: Kind> KeyRun<'_, A> {
     }
 
     /// Delivers the reminders of the key when they are due.
-    async fn remind(&self) -> Infallible {
+    async fn remind(&self) -> ! {
         loop {
             let Some(due) = self.keeper.next_reminder() else {
                 self.keeper.reminded.notified().await;
@@ -320,7 +319,7 @@ impl<A: Kind> KeyRun<'_, A> {
     }
 
     /// Asks an evicted actor to depart, until it does.
-    async fn leave(&self) -> Infallible {
+    async fn leave(&self) -> ! {
         if self.inbox.is_leaving() {
             // Some of the messages may be ones that only this node can handle (DP-4).
             self.inbox.feed_all();
@@ -356,7 +355,7 @@ impl<A: Kind> KeyRun<'_, A> {
     }
 
     /// Has the next owner send the messages of the key back, if its actor cannot follow the shard yet.
-    async fn serve_while_leaving(&self) -> Infallible {
+    async fn serve_while_leaving(&self) -> ! {
         loop {
             sleep(VIEW_INTERVAL).await;
             let has_pipes = self.activity().await.is_some_and(|activity| activity.has_pipes);
@@ -387,7 +386,7 @@ impl<A: Kind> KeyRun<'_, A> {
 
     /// Has the next owner store the checkpoints of a leaving actor, which this node no longer
     /// replicates.
-    async fn keep_confirming(&self) -> Infallible {
+    async fn keep_confirming(&self) -> ! {
         loop {
             sleep(VIEW_INTERVAL).await;
             if self.inbox.is_leaving() {
@@ -455,6 +454,6 @@ impl<A: Kind> KeyRun<'_, A> {
 
     fn groups(&self) -> Vec<String> {
         let node = self.shards.directory.node();
-        node.map(|node| keys::groups_of(&node, self.control.id())).unwrap_or_default()
+        node.map_or_default(|node| keys::groups_of(&node, self.control.id()))
     }
 }

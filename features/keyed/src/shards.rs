@@ -124,9 +124,7 @@ impl<A: Kind> Shards<A> {
             self.activations.mentions.note(from);
         }
         match request {
-            Request::HandOver { shards, hosts, reply }
-                if self.agrees(&shards, &hosts) =>
-            {
+            Request::HandOver { shards, hosts, reply } if self.agrees(&shards, &hosts) => {
                 self.let_go(&shards);
                 let this = self.clone();
                 Handle::current().spawn_boxed(async move {
@@ -199,7 +197,7 @@ impl<A: Kind> Shards<A> {
             replica.keep(entries);
             self.switch.compare(replica);
         };
-        self.if_owner(shard, term, from, keep).then_some(()).ok_or(shard)
+        self.if_owner(shard, term, from, keep).ok_or(shard)
     }
 
     /// Applies a change that `node` asks for, unless the shard has a later owner.

@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-use mobula_actors::id::{ActorId, NodeId};
 use metrics::gauge;
+use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{Fault, Reply, RunState, protocol};
 use mobula_net::Verb;
 use mobula_node::{Member, Node, Standing, StatusTable, WeakNode};
@@ -78,7 +78,7 @@ impl Serving {
     }
 
     fn members(&self) -> Vec<Member> {
-        self.node.get().and_then(WeakNode::upgrade).map(|node| node.members()).unwrap_or_default()
+        self.node.get().and_then(WeakNode::upgrade).map_or_default(|node| node.members())
     }
 
     /// Whether any member stays. If the whole cluster stops, nothing will be replaced.

@@ -157,7 +157,7 @@ impl Snapshot {
         if pool == STABLE && !self.is_ready {
             let failure = self.listing.last_failure.as_ref();
             let cause = failure.and_then(|(_, reason)| reason.trim_end().lines().last());
-            let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+            let cause = cause.map_or_default(|cause| format!(": {cause}"));
             StatusValue::Warning(format!("no replica is ready{cause}"))
         } else if errors > 0 {
             StatusValue::Warning(format!(

@@ -120,6 +120,6 @@ impl TasksNode for Node {
     }
 
     fn task_status(&self) -> Vec<TaskStatus> {
-        service::owner_of(self).map(|owner| owner.stats.status()).unwrap_or_default()
+        service::owner_of(self).map_or_default(|owner| owner.stats.status())
     }
 }

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::id::NodeId;
 use metrics::gauge;
+use mobula_actors::id::NodeId;
 use mobula_actors::{DEADLINE_MAX, Fault, OnPartition, SpawnBoxed, Wire};
 use mobula_environments::{DriverRequest, Python};
 use mobula_keyed::{KeyedBuilder, KeyedOptions};
@@ -271,7 +271,7 @@ impl Extension for TaskService {
 
 impl TaskService {
     fn tasks(&self) -> Vec<TaskStatus> {
-        self.owner.get().map(|owner| owner.stats.status()).unwrap_or_default()
+        self.owner.get().map_or_default(|owner| owner.stats.status())
     }
 
     fn end(&self) {

@@ -173,12 +173,12 @@ fn tree_row(here: &NodeId, line: &TreeLine, names: &Names) -> [String; 5] {
     }
     more.extend(line.waits.as_ref().map(|why| format!("waits: {why}")));
     more.extend(line.last_exit.as_ref().map(|exit| format!("last: {exit}")));
-    let kind = line.kind.strip_prefix("mobula.code.").unwrap_or(&line.kind);
+    let kind = line.kind.trim_prefix("mobula.code.");
     let what = match &line.below {
         Some(below) => format!("{kind}, {below}"),
         None => kind.to_owned(),
     };
-    let run = line.epoch.map(|epoch| epoch.to_string()).unwrap_or_default();
+    let run = line.epoch.map_or_default(|epoch| epoch.to_string());
     [format!("{:indent$}{}", "", line.name), line.state.clone(), what, run, more.join(", ")]
 }
 

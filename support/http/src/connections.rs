@@ -1,6 +1,5 @@
 //! Serves one connection.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -57,7 +56,7 @@ impl Connection {
         places: Arc<Semaphore>,
         closing: watch::Receiver<()>,
     ) -> Self {
-        let place = places.clone().try_acquire_owned().map(OnceLock::from).unwrap_or_default();
+        let place = places.clone().try_acquire_owned().map_or_default(OnceLock::from);
         let activity = Arc::new(Activity::new());
         let account = Arc::new(Account::new(front.budget.clone()));
         Self { front, peer, places, place, activity, account, tunnel: Mutex::new(None), closing }
@@ -126,10 +125,7 @@ impl Connection {
         Ok(connection.into_parts().read_buf)
     }
 
-    async fn answer(
-        &self,
-        mut request: Request<Incoming>,
-    ) -> Result<Response<WatchedBody>, Infallible> {
+    async fn answer(&self, mut request: Request<Incoming>) -> Result<Response<WatchedBody>, !> {
         self.activity.begin().await;
         let upgraded = upgrade::offer(&mut request, &self.closing).await;
         let mut response = if self.place.get().is_some() || Box::pin(self.find_place()).await {

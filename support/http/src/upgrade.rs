@@ -4,7 +4,6 @@
 //! a [`Tunnel`](crate::Tunnel) instead. Only a connection of hyper can make an `OnUpgrade`, so one upgrade is
 //! played through in memory, and its result takes the place of the real one.
 
-use std::convert::Infallible;
 use std::future::ready;
 use std::time::Duration;
 
@@ -79,7 +78,7 @@ async fn upgrade_in_memory() -> Option<(DuplexStream, OnUpgrade)> {
         *upgrade.lock() = Some(hyper::upgrade::on(&mut request));
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        ready(Ok::<_, Infallible>(response))
+        ready(Ok::<_, !>(response))
     });
     http1::Builder::new().serve_connection(TokioIo::new(far), switch).with_upgrades().await.ok()?;
     // All of the response has been written, so one read removes it.

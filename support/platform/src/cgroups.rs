@@ -34,7 +34,7 @@ pub fn memory_folders_v1(root: &Path, own: &str) -> Vec<PathBuf> {
         let (controllers, path) = line.split_once(":/")?;
         controllers.split(',').any(|name| name == MEMORY_V1).then_some(path)
     });
-    path.map(|path| up_to(&root.join(MEMORY_V1), path)).unwrap_or_default()
+    path.map_or_default(|path| up_to(&root.join(MEMORY_V1), path))
 }
 
 /// Returns the folder at `path` below `root`, and the folders above it up to `root`.

@@ -72,7 +72,7 @@ struct Draft {
 pub fn fits(text: &str, capability: u32) -> Result<(), Status> {
     if let Some(binary) = text.strip_prefix(BINARY) {
         let is_for_it = binary.lines().next() == Some(&format!("sm_{capability}"));
-        return if is_for_it { Ok(()) } else { Err(NO_BINARY_FOR_GPU) };
+        return is_for_it.ok_or(NO_BINARY_FOR_GPU);
     }
     let value = |name| text.lines().find_map(|line| Some(line.trim().strip_prefix(name)?.trim()));
     let number =

@@ -33,7 +33,7 @@ impl Group {
     /// Clients that assign their partitions themselves have no id.
     pub(crate) fn check_member(&self, id: &str) -> Refusable<()> {
         let is_current = id.is_empty() || id == self.generation.to_string();
-        is_current.then_some(()).ok_or(ResponseError::UnknownMemberId)
+        is_current.ok_or(ResponseError::UnknownMemberId)
     }
 }
 

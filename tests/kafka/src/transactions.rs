@@ -147,7 +147,7 @@ impl State {
     ) -> Refusable<()> {
         let open = self.producer(identity)?.open.as_ref();
         let is_added = open.is_some_and(|it| it.partitions.contains(partition));
-        is_added.then_some(()).ok_or(ResponseError::InvalidTxnState)
+        is_added.ok_or(ResponseError::InvalidTxnState)
     }
 
     pub(crate) fn has_pending_offset(&self, group: &str, partition: &Partition) -> bool {

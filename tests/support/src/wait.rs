@@ -17,7 +17,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// Panics after two minutes, with `what` as the message.
 #[track_caller]
 pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
-    eventually_within(PATIENCE, move || holds().then_some(()).ok_or(what))
+    eventually_within(PATIENCE, move || holds().ok_or(what))
 }
 
 /// Repeats `check` until it succeeds, and returns its value.

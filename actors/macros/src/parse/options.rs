@@ -34,7 +34,7 @@ impl Options {
     }
 
     fn set(&mut self, option: &ParseNestedMeta<'_>) -> Result<()> {
-        let name = option.path.get_ident().map(ToString::to_string).unwrap_or_default();
+        let name = option.path.get_ident().map_or_default(ToString::to_string);
         let has_state = !matches!(self.state, State::Whole);
         match name.as_str() {
             "kind" if self.kind.is_none() => self.kind = Some(option.value()?.parse()?),

@@ -208,7 +208,7 @@ impl<'a> Comparison<'a> {
 
     /// Returns a new field that could hold a value like that of an old field, or that has been a part of it.
     fn successor(&self, old: &'a Entry<'a>, added: &[Named<'a>]) -> Option<&'a str> {
-        let parts = Fields::of(&old.value).map(|parts| parts.by_name).unwrap_or_default();
+        let parts = Fields::of(&old.value).map_or_default(|parts| parts.by_name);
         let values = [Some(&self.written[old.value_at.clone()]), plainest_like(&old.value)];
         let could_hold = |new: &str| {
             let takes = |value: &[u8]| self.rewrite_with(old, new, value).is_some();

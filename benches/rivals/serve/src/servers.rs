@@ -1,7 +1,5 @@
 //! The same two routes, on bare axum and on services with one replica, and a scripted model.
 
-use std::convert::Infallible;
-
 use axum::response::sse::{Event, Sse};
 use axum::routing::{get, post};
 use axum::serve::ListenerExt;
@@ -38,9 +36,7 @@ pub async fn axum() -> Outcome<()> {
 pub async fn model(address: &str) -> Outcome<()> {
     let chat = async |_: Json<serde_json::Value>| {
         let events = [r#"{"choices":[{"index":0,"delta":{"content":"Hi"}}]}"#, "[DONE]"];
-        Sse::new(futures::stream::iter(
-            events.map(|it| Ok::<_, Infallible>(Event::default().data(it))),
-        ))
+        Sse::new(futures::stream::iter(events.map(|it| Ok::<_, !>(Event::default().data(it)))))
     };
     listen(address, Router::new().route("/health", get(async || ())).route(CHAT, post(chat))).await
 }

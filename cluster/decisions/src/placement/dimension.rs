@@ -56,7 +56,7 @@ impl Dimension {
             Self::Vram => format!("{amount} of device memory"),
             Self::Actors => format!("room for {amount} more actor"),
             Self::Counter(name) => {
-                let name = name.strip_prefix(amounts::PARTS_PREFIX).unwrap_or(name);
+                let name = name.trim_prefix(amounts::PARTS_PREFIX);
                 format!("{amount} of the counter {name:?}")
             }
         }

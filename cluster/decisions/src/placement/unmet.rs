@@ -139,7 +139,7 @@ impl UnmetDemand {
 
     fn group(&self, sort: &Sort) -> PendingDemand {
         let (kind, demand) = sort.clone();
-        let missing = self.sorts.get(sort).map(|(_, missing)| missing.clone()).unwrap_or_default();
+        let missing = self.sorts.get(sort).map_or_default(|(_, missing)| missing.clone());
         let oldest = Duration::ZERO;
         PendingDemand { kind, demand, waiting: 0, impossible: 0, oldest, missing }
     }

@@ -189,7 +189,7 @@ impl Rights {
     /// # Errors
     /// [`Denied::Verb`].
     pub fn may(&self, verb: Verb) -> Result<(), Denied> {
-        if self.verbs.contains(&verb) { Ok(()) } else { Err(Denied::Verb(verb)) }
+        self.verbs.contains(&verb).ok_or(Denied::Verb(verb))
     }
 
     /// Checks that an actor of this kind may be started. `amounts` is what all actors of the member

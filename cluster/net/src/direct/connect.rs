@@ -95,7 +95,7 @@ pub(crate) async fn accept(hub: &Hub, socket: tcp::tokio::TcpStream) -> io::Resu
         opened.socket.seal_all(&CONFIRMED)?;
         // A new socket takes these few bytes at once.
         let written = opened.socket.poll_write_out(&mut Context::from_waker(Waker::noop()));
-        written.is_ready().then_some(()).ok_or_else(|| broken("the socket is full"))
+        written.is_ready().ok_or_else(|| broken("the socket is full"))
     })
 }
 

@@ -19,7 +19,6 @@ mod traffic;
 
 use std::{
     collections::VecDeque,
-    convert::Infallible,
     sync::{Arc, OnceLock, Weak, atomic::Ordering},
     task::{Context, Poll},
 };
@@ -287,7 +286,7 @@ impl Drop for LaneHandler {
 }
 
 impl ConnectionHandler for LaneHandler {
-    type FromBehaviour = Infallible;
+    type FromBehaviour = !;
     type ToBehaviour = HandlerEvent;
     type InboundProtocol = LaneProtocols;
     type OutboundProtocol = LaneProtocols;
@@ -334,7 +333,7 @@ impl ConnectionHandler for LaneHandler {
         Poll::Ready(None)
     }
 
-    fn on_behaviour_event(&mut self, event: Infallible) {
+    fn on_behaviour_event(&mut self, event: !) {
         match event {}
     }
 

@@ -24,7 +24,7 @@ impl UpgradeInfo for LaneProtocols {
 
 impl InboundUpgrade<Stream> for LaneProtocols {
     type Output = (Stream, Lane);
-    type Error = std::convert::Infallible;
+    type Error = !;
     type Future = Ready<Result<Self::Output, Self::Error>>;
 
     fn upgrade_inbound(self, stream: Stream, name: &'static str) -> Self::Future {
@@ -35,7 +35,7 @@ impl InboundUpgrade<Stream> for LaneProtocols {
 
 impl OutboundUpgrade<Stream> for LaneProtocols {
     type Output = (Stream, Lane);
-    type Error = std::convert::Infallible;
+    type Error = !;
     type Future = Ready<Result<Self::Output, Self::Error>>;
 
     fn upgrade_outbound(self, stream: Stream, name: &'static str) -> Self::Future {

@@ -5,7 +5,6 @@
 
 use std::{
     collections::HashMap,
-    convert::Infallible,
     task::{Context, Poll, ready},
 };
 
@@ -152,7 +151,7 @@ fn combine(lanes: LaneHandler, relay: THandler<Role>) -> THandler<Relaying> {
 
 impl NetworkBehaviour for Relaying {
     type ConnectionHandler = ConnectionHandlerSelect<LaneHandler, Gate<THandler<Role>>>;
-    type ToSwarm = Infallible;
+    type ToSwarm = !;
 
     fn handle_pending_inbound_connection(
         &mut self,
@@ -228,7 +227,7 @@ impl NetworkBehaviour for Relaying {
         }
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Infallible, THandlerInEvent<Self>>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<!, THandlerInEvent<Self>>> {
         if let Poll::Ready(action) = self.admission.poll(cx) {
             return Poll::Ready(action.map_in(Either::Left));
         }

@@ -1,7 +1,6 @@
 //! Lets the handler of the relay protocols work only while its connection carries a link (RY-1).
 
 use std::{
-    convert::Infallible,
     sync::{Arc, OnceLock},
     task::{Context, Poll},
 };
@@ -111,7 +110,7 @@ impl Substream for Stream {
     }
 }
 
-impl Substream for Infallible {
+impl Substream for ! {
     fn end_with_lanes(&mut self) {}
 }
 

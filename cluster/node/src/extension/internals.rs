@@ -157,7 +157,7 @@ pub fn hosted(node: &Node, kind: &str) -> Option<Hosted> {
 /// Waits until all extensions of the node have started, which they do one after the other. Never
 /// await this in [`Extension::start`](super::Extension::start).
 pub fn started(node: &Node) -> impl Future<Output = ()> + Send + use<> {
-    let extensions = node.cluster().map(|cluster| cluster.extensions.clone()).unwrap_or_default();
+    let extensions = node.cluster().map_or_default(|cluster| cluster.extensions.clone());
     async move { extensions.started().await }
 }
 

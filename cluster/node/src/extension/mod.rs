@@ -285,7 +285,7 @@ impl Node {
     /// Returns the [timelines](Extension::timeline) of all extensions on this node.
     #[must_use]
     pub fn extension_timeline(&self) -> Vec<TimelineBar> {
-        self.cluster().map(|cluster| cluster.extensions.timeline()).unwrap_or_default()
+        self.cluster().map_or_default(|cluster| cluster.extensions.timeline())
     }
 
     /// Returns a reference to the instance of an extension on a node, which may be this node. Messages

@@ -107,7 +107,7 @@ fn name_of(actor: ActorId, position: Option<TreePosition>) -> String {
     let Some(TreePosition { tree, child, .. }) = position else {
         return format!("{:016x}.{}", actor.origin, actor.number);
     };
-    let founder = tree.founder.map(|key| format!(" on {key:#}")).unwrap_or_default();
+    let founder = tree.founder.map_or_default(|key| format!(" on {key:#}"));
     format!("{child:?} of {:?}{founder}", tree.name)
 }
 

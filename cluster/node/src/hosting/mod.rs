@@ -131,7 +131,7 @@ impl Hosting {
         });
         let me = hosting.me.clone();
         hosting.peers.engine.attached::<GrantedDevices>().look_up_with(move |actor, epoch| {
-            me.upgrade().map(|me| me.books().ledger.devices(actor, epoch)).unwrap_or_default()
+            me.upgrade().map_or_default(|me| me.books().ledger.devices(actor, epoch))
         });
         hosting
     }

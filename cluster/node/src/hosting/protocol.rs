@@ -119,7 +119,7 @@ impl NodeProtocol for HostingMsg {
             | Self::Renew { reservation: id }
             | Self::Probe { claimant: Claimant { id, .. }, .. }
             | Self::Claim { claimant: Claimant { id, .. }, .. } => {
-                is_made_by(from, *id).then_some(()).ok_or(Violation::NotHeld)
+                is_made_by(from, *id).ok_or(Violation::NotHeld)
             }
             Self::End { epoch: None, .. }
             | Self::Drain { epoch: None, .. }

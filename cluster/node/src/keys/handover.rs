@@ -71,7 +71,7 @@ pub fn dead_letter(label: &str, key: &str, why: Why, messages: u64) -> DeadLette
 /// Returns the groups of the cluster that an actor has joined on this node.
 #[must_use]
 pub fn groups_of(node: &Node, actor: ActorId) -> Vec<String> {
-    node.cluster().map(|cluster| cluster.groups.joined_by(actor)).unwrap_or_default()
+    node.cluster().map_or_default(|cluster| cluster.groups.joined_by(actor))
 }
 
 /// Makes an actor of this node a member of the groups that it had on another one.

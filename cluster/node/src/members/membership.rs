@@ -222,7 +222,7 @@ impl Membership {
     /// Returns the labels of one member, which are empty until its record or its profile has arrived.
     pub(crate) fn labels_of(&self, node: NodeId) -> Vec<String> {
         let driven = self.driven();
-        driven.record_of(node, self.now()).map(|record| record.labels.clone()).unwrap_or_default()
+        driven.record_of(node, self.now()).map_or_default(|record| record.labels.clone())
     }
 
     /// All nodes in the view of this node, itself first.

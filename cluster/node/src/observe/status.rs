@@ -99,7 +99,7 @@ impl Node {
     /// `actors` are `None`.
     #[must_use]
     pub fn statuses(&self) -> Vec<NodeStatus> {
-        self.cluster().map(|cluster| known_nodes(cluster)).unwrap_or_default()
+        self.cluster().map_or_default(|cluster| known_nodes(cluster))
     }
 
     /// Returns the supervision trees that were started on this node, as an observer sees them.
@@ -232,8 +232,8 @@ fn known_nodes(cluster: &Cluster) -> Vec<NodeStatus> {
             draining,
             address,
             record_age: record.map(|(_, age)| age),
-            total: record.map(|(record, _)| total(record)).unwrap_or_default(),
-            free: record.map(|(record, _)| free(record)).unwrap_or_default(),
+            total: record.map_or_default(|(record, _)| total(record)),
+            free: record.map_or_default(|(record, _)| free(record)),
             kinds,
             labels,
             actors: None,

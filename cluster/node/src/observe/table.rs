@@ -121,8 +121,7 @@ impl From<Duration> for StatusValue {
 pub(crate) fn dead_letters(engine: &mobula_actors::Engine) -> Option<StatusTable> {
     let mut table = StatusTable::new("Dead letters", ["Receiver", "Messages", "Reason"]);
     for letter in engine.recent_dead_letters() {
-        let place =
-            letter.refused_by.map(|node| format!("refused by node {node}: ")).unwrap_or_default();
+        let place = letter.refused_by.map_or_default(|node| format!("refused by node {node}: "));
         table.push([
             letter.receiver.into(),
             letter.messages.into(),

@@ -1,6 +1,5 @@
 //! Moves the mailbox of a child that continues on another node (FW-1 of `hosting::forwarding`).
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
@@ -69,7 +68,7 @@ impl Placer {
         }
     }
 
-    async fn keep_renewing(&self, Move { to, reservation, .. }: Move) -> Infallible {
+    async fn keep_renewing(&self, Move { to, reservation, .. }: Move) -> ! {
         loop {
             sleep(RENEW_INTERVAL).await;
             self.peers.tell(to, HostingMsg::Renew { reservation });

@@ -31,7 +31,7 @@ impl Node {
     /// last minute that no node could ever hold. It is empty for a node on its own.
     #[must_use]
     pub fn pending(&self) -> Vec<PendingDemand> {
-        self.cluster().map(|cluster| cluster.pending.groups()).unwrap_or_default()
+        self.cluster().map_or_default(|cluster| cluster.pending.groups())
     }
 }
 

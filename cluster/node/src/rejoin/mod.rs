@@ -74,7 +74,7 @@ impl NodeBuilder {
 
     /// The members that the previous incarnation knew. The first node of a cluster has no other seeds.
     pub(crate) fn inherited_seeds(&self) -> Vec<String> {
-        self.predecessor().map(|it| it.seeds.clone()).unwrap_or_default()
+        self.predecessor().map_or_default(|it| it.seeds.clone())
     }
 
     pub(crate) fn boot_min(&self) -> u64 {
@@ -106,7 +106,7 @@ impl Node {
         self.0.system.runtime().spawn_boxed(async move {
             peers.fenced().await;
             if on_fenced == Some(OnFenced::Rejoin) {
-                let seeds = node.upgrade().map(|node| node.next_seeds()).unwrap_or_default();
+                let seeds = node.upgrade().map_or_default(|node| node.next_seeds());
                 tokio::time::sleep(REJOIN_DELAY).await;
                 let Some(node) = node.upgrade() else { return };
                 let rejoins = node.rejoins() + 1;

@@ -127,9 +127,7 @@ impl<D: Duty> Role<D> {
             Err(fault) => return reply.send(Err(Refusal::Failed(fault.to_string()))),
         };
         let stored = self.update_for(from, |state| match state.version() {
-            Some(own) if own >= version => {
-                Some(own.is_same_term(version).then_some(()).ok_or(Refusal::Outdated))
-            }
+            Some(own) if own >= version => Some(own.is_same_term(version).ok_or(Refusal::Outdated)),
             _ if state.arriving != Some(version) => None,
             _ => {
                 self.set_copy(state, RoleCopy { tenure, record });

@@ -165,7 +165,7 @@ impl<D: Duty> Role<D> {
         let (members, tenure) = (self.members(), Tenure::first(self.0.peers.id));
         let candidates = self.candidates(&members);
         self.update(|state| {
-            state.copy.is_none().then_some(()).ok_or(RoleError::NotHeld)?;
+            state.copy.is_none().ok_or(RoleError::NotHeld)?;
             self.set_copy(state, RoleCopy { tenure, record });
             state.arrange(&candidates, D::STANDBYS);
             Ok(())

@@ -161,7 +161,7 @@ impl Sender<'_> {
     fn charge(&self, target: &mut Target) -> Result<(), Violation> {
         if target.actor.number == 0 {
             let allowed = self.routing.peers.limiter.allows(self.node.key, Instant::now());
-            return allowed.then_some(()).ok_or(Violation::Flood);
+            return allowed.ok_or(Violation::Flood);
         }
         let line =
             self.routing.receive_credit.received(&self.node, target.actor, &mut target.known_line);

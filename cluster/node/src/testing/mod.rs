@@ -222,7 +222,7 @@ impl Outcome for bool {
     type Value = ();
 
     fn into_result(self) -> Result<(), String> {
-        self.then_some(()).ok_or_else(|| "the condition is false".into())
+        self.ok_or_else(|| "the condition is false".into())
     }
 }
 

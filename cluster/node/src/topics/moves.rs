@@ -173,7 +173,7 @@ impl Relay {
         table.append(std::mem::take(&mut self.intake.lock().messages));
         let Some(cursor) = table.subscriptions.get(&actor).map(|it| it.cursor) else { return true };
         let is_whole = fetched.as_ref().map_or_else(|| !past.is_likely(), |it| it.is_seamless);
-        let (mut items, positions) = fetched.map(|it| (it.items, it.positions)).unwrap_or_default();
+        let (mut items, positions) = fetched.map_or_default(|it| (it.items, it.positions));
         if !is_whole {
             self.report_missed(actor, &Missed::Interrupted);
             items.push(Err(Missed::Interrupted));

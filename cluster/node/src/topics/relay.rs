@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use mobula_actors::id::{ActorId, NodeId};
 use metrics::{Counter, Gauge, counter, gauge};
+use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{DeadLetter, Engine, Group, SpawnBoxed, Why};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell};
@@ -225,9 +225,7 @@ impl Relay {
             Missed::Unreadable(why) => {
                 self.report_lost(subscriber, Why::Incompatible(why.to_string()), 1);
             }
-            Missed::Interrupted => {
-                counter!("mobula_topic_interruptions_total").increment(1)
-            }
+            Missed::Interrupted => counter!("mobula_topic_interruptions_total").increment(1),
         }
     }
 

@@ -8,9 +8,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use metrics::counter;
 use mobula_actors::SpawnBoxed;
 use mobula_actors::id::NodeId;
-use metrics::counter;
 use mobula_decisions::council::Council;
 use parking_lot::Mutex;
 use tokio::time::Instant;

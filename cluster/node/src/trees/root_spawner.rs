@@ -61,7 +61,7 @@ impl RootSpawner {
     }
 
     async fn start_and_record(&self, mut request: Request) -> Result<Started, SpawnError> {
-        let child = request.order.path.as_ref().map(|path| path.child.clone()).unwrap_or_default();
+        let child = request.order.path.as_ref().map_or_default(|path| path.child.clone());
         let stage = self.root.children.lock().get(&child).copied();
         let is_recorded = stage.is_some();
         let added = if is_recorded { None } else { self.add(&child, &request) };

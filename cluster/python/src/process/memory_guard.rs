@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use mobula_actors::Fault;
 use metrics::counter;
+use mobula_actors::Fault;
 use mobula_node::{Node, NodeConfig, NodeError, StatusTable, StatusValue, extension};
 use mobula_platform::pressure::{MemoryLimits, Pressure};
 use mobula_resources::process::roster::{Candidate, Purpose, Roster, Work};
@@ -114,12 +114,12 @@ pub(crate) fn admit_replica(node: &Node, service: &str, code: ObjectId) -> Resul
     if needed <= pressure.free_bytes().saturating_sub(reserve_bytes(&pressure)) {
         return Ok(());
     }
-    let name = node.members().first().map(|own| format!(" {}", own.name())).unwrap_or_default();
+    let name = node.members().first().map_or_default(|own| format!(" {}", own.name()));
     Err(Fault::new(format!(
         "the node{name} {} for a replica, which needs {} MiB: {pressure}{}",
         extension::REFUSED_FOR_MEMORY,
         needed >> 20,
-        largest(&candidates).map(|it| format!(", {}", share_of(it))).unwrap_or_default(),
+        largest(&candidates).map_or_default(|it| format!(", {}", share_of(it))),
     )))
 }
 

@@ -98,7 +98,7 @@ impl<M: Protocol, A: Wire> Actor for Process<M, A> {
 
     /// Of Mobula's own kinds, such as `mobula.code.replica`, only the last word tells the user something.
     fn shown_as(args: &ProcessArgs<A>) -> Option<&str> {
-        let kind = args.kind.strip_prefix("mobula.code.").unwrap_or(args.kind);
+        let kind = args.kind.trim_prefix("mobula.code.");
         Some(if kind.is_empty() { Self::NAME } else { kind })
     }
 

@@ -238,7 +238,7 @@ impl Child<'_> {
     fn begin(&self, start: &[u8]) -> Result<Option<RunningActor>, String> {
         let carrier = self.link.carrier().ok_or("the connection to the node is closed")?;
         let start_frame: StartFrame = wire::decode_cold(&carrier, THERE, start, Payloads::new())?;
-        let kind = start_frame.kind.strip_suffix(PROCESS_SUFFIX).unwrap_or(&start_frame.kind);
+        let kind = start_frame.kind.trim_suffix(PROCESS_SUFFIX);
         let hosted = self.kinds.iter().find(|hosted| hosted.kind == kind).ok_or_else(|| {
             format!("this program cannot run actors of kind {kind:?}: add `Hosted::of` for it to the call of `process::serve`")
         })?;

@@ -206,7 +206,7 @@ impl BufferPool {
         let mut spare = self.spare();
         let fits = spare.iter().enumerate().filter(|(_, one)| one.capacity() >= size);
         let found = fits.min_by_key(|(_, one)| one.capacity()).map(|(place, _)| place);
-        let mut bytes = found.map(|place| spare.swap_remove(place)).unwrap_or_default();
+        let mut bytes = found.map_or_default(|place| spare.swap_remove(place));
         drop(spare);
         bytes.try_reserve_exact(size)?;
         Ok(Payload { bytes, home: Arc::downgrade(self) })

@@ -3,7 +3,6 @@
 //! Nothing here depends on the types of the messages and arguments, so it is compiled once.
 
 use std::any::Any;
-use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,7 +35,7 @@ pub(super) struct Session {
     /// The id of the process.
     pub(super) pid: u32,
     /// Dropping this also ends the actor in its process.
-    _run: oneshot::Sender<Infallible>,
+    _run: oneshot::Sender<!>,
     _needs: Option<Needs>,
 }
 

@@ -1,6 +1,5 @@
 //! Supervises an actor in a child process from its first frame to its end, and reports the exit.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -47,7 +46,7 @@ pub(super) struct Watchdog {
     /// Ends the run.
     pub(super) end: Box<dyn Fn(Exit) + Send + Sync>,
     /// Resolves when the run has ended on the node.
-    pub(super) run: oneshot::Receiver<Infallible>,
+    pub(super) run: oneshot::Receiver<!>,
 }
 
 /// The reported exit of an actor, or a protocol violation.
@@ -154,7 +153,7 @@ impl LivenessCheck<'_> {
     async fn watch(
         &mut self,
         reading: &mut JoinHandle<LastReport>,
-        run: &mut oneshot::Receiver<Infallible>,
+        run: &mut oneshot::Receiver<!>,
         socket: &UnixStream,
     ) -> Option<LastReport> {
         let mut word = None;

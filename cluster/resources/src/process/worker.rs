@@ -229,7 +229,7 @@ impl Worker {
 
     /// The processor time that it has used, in hundredths of a second.
     pub(super) fn ticks(&self) -> u64 {
-        self.group.leader().map(activity::ticks).unwrap_or_default()
+        self.group.leader().map_or_default(activity::ticks)
     }
 
     /// Returns when it is gone.

@@ -68,7 +68,7 @@ impl Span {
 }
 
 pub(super) fn text(outcome: &Value) -> String {
-    let runs = outcome["runs"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let runs = outcome["runs"].as_array().map_or_default(Vec::as_slice);
     let mut rows = vec![["ID", "KIND", "REASON", "LEFT OUT BECAUSE"].map(String::from)];
     let cell = |run: &Value, field| printable(run[field].as_str().unwrap_or_default());
     rows.extend(runs.iter().map(|run| ["id", "kind", "reason", "refusal"].map(|it| cell(run, it))));

@@ -67,7 +67,7 @@ pub(super) fn list(page: &WorkflowPage) -> String {
             info.status.to_string(),
             printable(&info.id),
             printable(&info.kind),
-            info.since_ms.map(relative).unwrap_or_default(),
+            info.since_ms.map_or_default(relative),
             printable(&info.reason),
             published.unwrap_or_default(),
         ]);
@@ -86,7 +86,7 @@ fn summaries(actors: &[Summary]) -> String {
         if let Some(until) = actor.until_ms.filter(|_| actor.status <= Status::Waiting) {
             reason += &format!("; due {}", relative(until));
         }
-        let since = actor.since_ms.map(relative).unwrap_or_default();
+        let since = actor.since_ms.map_or_default(relative);
         rows.push([
             actor.status.to_string(),
             printable(&actor.id),

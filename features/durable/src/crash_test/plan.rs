@@ -47,7 +47,7 @@ impl<T> CrashRun<T> {
     #[must_use]
     pub fn entity<E: Entity>(&self, key: &str) -> E {
         let state = self.states.get(&Name::new(E::KIND, key));
-        state.map(|state| decode(state).expect("the state can be read")).unwrap_or_default()
+        state.map_or_default(|state| decode(state).expect("the state can be read"))
     }
 
     /// Returns the answer to a [call](crate::CrashTest::call). They are numbered from 0, as they were added.

@@ -21,7 +21,7 @@ pub(super) fn of(mut encoded: &[u8]) -> Fields {
 
 /// Returns the fields of `stored` that are missing from the value that was decoded from it.
 pub(super) fn lost(stored: &[u8], decoded: &impl Serialize) -> Fields {
-    encode_unbounded(decoded).map(|again| difference(stored, &again)).unwrap_or_default()
+    encode_unbounded(decoded).map_or_default(|again| difference(stored, &again))
 }
 
 /// Whether a field or one of its parents has one of these names.

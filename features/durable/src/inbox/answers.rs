@@ -122,7 +122,7 @@ impl Journal {
             return Err(WorkflowError::Invalid(why));
         }
         if !history.may_go_on() {
-            return if history.has_funds(&funds) { Ok(()) } else { Err(WorkflowError::Ended) };
+            return history.has_funds(&funds).ok_or(WorkflowError::Ended);
         }
         Ok(self.command(workflow, &Command::Fund(funds)).await?)
     }
@@ -194,7 +194,7 @@ impl WorkflowInfo {
                 .map(|(name, it)| (name.clone(), json(it)))
                 .collect(),
             warnings: history.warnings.clone(),
-            budget: history.start.as_ref().map(|start| start.budget.clone()).unwrap_or_default(),
+            budget: history.start.as_ref().map_or_default(|start| start.budget.clone()),
             used: history.used.clone(),
         }
     }

@@ -135,7 +135,7 @@ fn values(report: &WorkflowReport) -> StatusTable {
 }
 
 fn shown(value: Option<&impl ToString>) -> StatusValue {
-    let mut text = value.map(ToString::to_string).unwrap_or_default();
+    let mut text = value.map_or_default(ToString::to_string);
     if let Some((end, _)) = text.char_indices().nth(SHOWN_CHARACTERS_MAX) {
         text.replace_range(end.., "…");
     }

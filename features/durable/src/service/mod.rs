@@ -13,8 +13,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
-use mobula_actors::id::NodeId;
 use metrics::{counter, gauge};
+use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, SpawnBoxed, Wire};
 use mobula_keyed::journal::refusals;
 use mobula_keyed::sharding::{Directory, shard_of};
@@ -373,8 +373,7 @@ impl Extension for Durable {
         let status = self.snapshot();
         gauge!("mobula_durable_active").set(status.active as f64);
         gauge!("mobula_durable_commit_seconds").set(status.latency.as_secs_f64());
-        gauge!("mobula_durable_journal_up")
-            .set(f64::from(u8::from(status.problem.is_none())));
+        gauge!("mobula_durable_journal_up").set(f64::from(u8::from(status.problem.is_none())));
         let stuck = self.started.get().map_or(0, |started| started.stuck.load(Ordering::Relaxed));
         gauge!("mobula_durable_stuck").set(stuck as f64);
         // An alert sees the first failure only if the counter existed before.

@@ -316,7 +316,7 @@ impl History {
     }
 
     pub(crate) fn progress(&self, step: u32) -> Progress {
-        self.steps.get(&step).map(|state| state.progress.clone()).unwrap_or_default()
+        self.steps.get(&step).map_or_default(|state| state.progress.clone())
     }
 
     /// Returns the step and attempt that an operator can settle: the first without a recorded end, or

@@ -7,7 +7,6 @@
 //! effect goes on until it has its real outcome, or is in doubt. Only an operator gives it up. Code that has cancelled a
 //! child goes on, with a warning, once that child waits for an operator.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -207,7 +206,7 @@ impl Step<'_> {
     }
 
     /// The first item is recorded at once, and the later ones share commits.
-    async fn record_stream(&self, run: &StepRun) -> Infallible {
+    async fn record_stream(&self, run: &StepRun) -> ! {
         loop {
             self.record_items(run.next_items().await);
             tokio::time::sleep(WRITE_INTERVAL).await;

@@ -117,7 +117,7 @@ pub(crate) fn version<'a>(row: &'a Row, kind: &str) -> Option<(&'a str, &'a str)
 /// A version is a number after the last slash, such as `2`, `v2` or `2.1`.
 pub(crate) fn unversioned(kind: &str) -> &str {
     let is_version = |text: &str| {
-        let mut parts = text.strip_prefix('v').unwrap_or(text).split('.');
+        let mut parts = text.trim_prefix('v').split('.');
         parts.all(|part| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit()))
     };
     kind.rsplit_once('/').filter(|(_, version)| is_version(version)).map_or(kind, |(name, _)| name)

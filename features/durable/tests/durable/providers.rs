@@ -10,7 +10,7 @@ use crate::bank::{balance, bank, deposit, pay};
 use crate::support::{eventually, server, start, status};
 
 async fn refusal(location: &str) -> String {
-    Journal::open(location).await.err().map(|error| error.to_string()).unwrap_or_default()
+    Journal::open(location).await.err().map_or_default(|error| error.to_string())
 }
 
 fn free_port() -> u16 {

@@ -167,7 +167,7 @@ impl KeyCheckpoints {
     }
 
     pub(crate) fn checkpointed_answers(&self) -> Vec<Answer> {
-        self.answers.lock().as_ref().map(|it| it.checkpointed.clone()).unwrap_or_default()
+        self.answers.lock().as_ref().map_or_default(|it| it.checkpointed.clone())
     }
 
     /// Drops the answers that the journal has.

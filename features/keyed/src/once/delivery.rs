@@ -3,7 +3,6 @@
 //! Such a message takes the way of a reminder. So it is handled between two checkpoints, and is never part of a
 //! mailbox that moves: its caller sends it again instead.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::time::{Duration, Instant};
 
@@ -24,7 +23,7 @@ const TURN_POLL: Duration = Duration::from_millis(1);
 
 impl<A: Kind> KeyRun<'_, A> {
     /// Serves the requests for as long as the actor runs.
-    pub(crate) async fn serve_calls_once(&self) -> Infallible {
+    pub(crate) async fn serve_calls_once(&self) -> ! {
         loop {
             let request = poll_fn(|cx| {
                 while self.keeper.poll_late_answers(cx).is_ready() {

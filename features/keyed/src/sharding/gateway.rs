@@ -2,7 +2,6 @@
 //!
 //! It has no queue, so no key can hold up another.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -42,7 +41,7 @@ pub(crate) fn host_with_call_once<M: Protocol>(
 }
 
 /// Only the kinds that have the second address are compiled with it.
-type ExportMore<M> = fn(&Engine, ActorId, &ActorRef<Infallible>, Arc<Activations<M>>);
+type ExportMore<M> = fn(&Engine, ActorId, &ActorRef<!>, Arc<Activations<M>>);
 
 struct Gateways<M>(Arc<Activations<M>>, Option<ExportMore<M>>);
 
@@ -107,13 +106,13 @@ impl<M> Activations<M> {
 /// As an actor, it only ends the keys when its node ends.
 impl<M: Protocol> Actor for Gateway<M> {
     type Args = Arc<Activations<M>>;
-    type Msg = Infallible;
+    type Msg = !;
 
     async fn start(activations: Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self(activations))
     }
 
-    async fn handle(&mut self, message: Infallible, _: &mut Context<Self>) -> Result<(), Fault> {
+    async fn handle(&mut self, message: !, _: &mut Context<Self>) -> Result<(), Fault> {
         match message {}
     }
 

@@ -223,7 +223,7 @@ async fn output_of(mut command: Command, timeout: u64) -> Result<(Vec<u8>, Strin
     };
     let output =
         output.context(format!("cannot run {}", command.as_std().get_program().display()))?;
-    Ok((output.stdout, String::from_utf8_lossy(&output.stderr).into_owned()))
+    Ok((output.stdout, String::from_utf8_lossy_owned(output.stderr)))
 }
 
 pub(super) fn no_answer(said: &str) -> OperateError {

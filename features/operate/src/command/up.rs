@@ -199,9 +199,7 @@ impl Deployment {
         // A program that does not name this variable would ignore it, and would never stop by itself.
         let mark = Rehearsal::VARIABLE.as_bytes();
         if !program.bytes.windows(mark.len()).any(|bytes| bytes == mark) {
-            note(
-                "the deploy is not checked: the program is a script",
-            );
+            note("the deploy is not checked: the program is a script");
             return Ok(());
         }
         let rehearse = async |question: Vec<u8>| {

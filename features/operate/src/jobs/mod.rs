@@ -26,9 +26,7 @@ pub(crate) const LABEL: &str = "mobula.jobs";
 
 pub(crate) fn host(builder: NodeBuilder) -> NodeBuilder {
     let builder = builder.label(LABEL).with(Roles::<JobDuty>::default()).with(Jobs::default());
-    builder
-        .host::<Submission>()
-        .host::<runner::Runner>()
+    builder.host::<Submission>().host::<runner::Runner>()
 }
 
 /// Makes its node the first holder of a job as it starts.
@@ -63,9 +61,7 @@ mod tests {
 
     #[test]
     fn jobs_need_the_right_to_send_code() {
-        for kind in
-            [Submission::NAME, runner::Runner::NAME]
-        {
+        for kind in [Submission::NAME, runner::Runner::NAME] {
             let limited = Rights::of([Verb::Start]);
             assert!(limited.may_start(kind, &[0; 5]).is_err());
             assert!(limited.kinds([Rights::CODE]).may_start(kind, &[0; 5]).is_ok());

@@ -60,7 +60,7 @@ impl JobOutput {
         let backwards = self.chunks.iter().rev().flat_map(|chunk| chunk.bytes.iter().rev());
         let mut bytes: Vec<u8> = backwards.copied().take(TAIL_BYTES).collect();
         bytes.reverse();
-        String::from_utf8_lossy(&bytes).into_owned()
+        String::from_utf8_lossy_owned(bytes)
     }
 }
 

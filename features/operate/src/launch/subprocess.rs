@@ -26,7 +26,7 @@ pub(crate) async fn output(command: &[String], more: &[&str], input: &[u8]) -> R
         let stderr = String::from_utf8_lossy(&output.stderr);
         return Err(stderr.trim()).context(format!("{program} failed ({})", output.status));
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }
 
 pub(crate) fn strings(words: impl IntoIterator<Item = impl Into<String>>) -> Vec<String> {

@@ -19,9 +19,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use metrics::{counter, gauge};
 use mobula_actors::id::NodeId;
 use mobula_actors::observe::Probe;
-use metrics::{counter, gauge};
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_net::Verb;
 use mobula_node::{Extension, Node, Standing, WeakNode, extension};

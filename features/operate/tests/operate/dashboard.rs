@@ -66,8 +66,10 @@ async fn a_child_that_has_lost_its_only_node_is_explained() {
     let (host, _) =
         start(member(&cluster, Rights::all()).label("ssd").join(home.addresses())).await;
     assert!(home.until(PATIENCE, |all| all.iter().any(|node| !node.labels.is_empty())).await);
-    let child =
-        Worker::spec(()).needs(Demand::default().label("ssd")).anywhere().placement_timeout(PATIENCE);
+    let child = Worker::spec(())
+        .needs(Demand::default().label("ssd"))
+        .anywhere()
+        .placement_timeout(PATIENCE);
     home.supervise(Supervisor::spec(Strategy::OneForOne).named("db").child("index", child))
         .await
         .unwrap();

@@ -1,8 +1,8 @@
 //! The answers and the errors of a declared service, by the release of the replica that has had the request.
 
+use metrics::{counter, gauge};
 use mobula_actors::Protocol;
 use mobula_actors::id::NodeId;
-use metrics::{counter, gauge};
 use mobula_node::{Member, WeakNode};
 
 use crate::balance::{Balancer, STABLE};
@@ -65,7 +65,7 @@ impl<M: Protocol> Balancer<M> {
             return;
         }
         for replica in self.pools[STABLE].without_release() {
-            let members = node.upgrade().map(|node| node.members()).unwrap_or_default();
+            let members = node.upgrade().map_or_default(|node| node.members());
             let host = node_of(node, &replica);
             let host = members.iter().find(|member| Some(member.node) == host);
             let release = host.and_then(|host| match runs_declared(host.node)? {

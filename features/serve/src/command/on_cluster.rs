@@ -1,6 +1,5 @@
 //! `mobula serve` and `mobula llm` on a cluster. They become a Python program that joins as any script does.
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::os::unix::process::CommandExt;
 
@@ -13,7 +12,7 @@ use super::args::{HostArgs, Target};
 const ACCESS_LOG: &str = "warn,mobula::process=info,mobula::http::access=info";
 
 /// Replaces this process, and so returns only an error.
-pub(super) fn exec(args: &HostArgs, target: &Target) -> Result<Infallible, Box<dyn Error>> {
+pub(super) fn exec(args: &HostArgs, target: &Target) -> Result<!, Box<dyn Error>> {
     let request = json!({
         "target": target,
         "name": args.name(target),

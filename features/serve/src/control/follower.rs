@@ -187,7 +187,7 @@ impl<M: Protocol> Follower<M> {
         };
         if self.spec.as_ref().is_some_and(|it| !it.may_be_started_by(roster.node, &self.node)) {
             // A node has rights only while it is connected, and the sender may have died after its answer.
-            let linked = self.node.upgrade().map(|node| node.connections()).unwrap_or_default();
+            let linked = self.node.upgrade().map_or_default(|node| node.connections());
             let is_linked = roster.node.is_some_and(|sender| linked.contains(&sender));
             let why = if is_linked { Why::Denied(NO_CONTROLLER.into()) } else { Why::Unreachable };
             return Err(CallError::Rejected(why));

@@ -169,7 +169,7 @@ impl<M: Protocol> Standby<M> {
                 let _ =
                     tokio::time::timeout(LEAVE_TIMEOUT, extension::gone(node, record.root)).await;
             }
-            let replicas = record.map(Record::children).unwrap_or_default();
+            let replicas = record.map_or_default(Record::children);
             ReplicaTree::on_cluster(node, &self.balancer.name, &version, replicas).await
         };
         Controller::new(node, self.balancer.clone(), scaling, self.on_partition, Some(spec), tree)

@@ -121,7 +121,7 @@ impl Spawner for Adopter {
 
     fn start(&self, request: Request) -> BoxFuture<'static, Result<Started, SpawnError>> {
         let (order, custody) = (request.order.clone(), self.custody.clone());
-        let id = order.path.as_ref().map(|path| path.child.clone()).unwrap_or_default();
+        let id = order.path.as_ref().map_or_default(|path| path.child.clone());
         if self.expected.lock().remove(&id) != order.adopted_from {
             // The controller replaces a lost replica, so that the take-over need not wait for its start.
             return Box::pin(async { Err(SpawnError::Start(Exit::Ignored)) });

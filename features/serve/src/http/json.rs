@@ -25,7 +25,7 @@ pub(super) async fn raw_body(request: Request) -> Result<Bytes, HttpError> {
 }
 
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, HttpError> {
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let body = body.trim_prefix("\u{feff}".as_bytes());
     if body.trim_ascii().is_empty() {
         let empty = |_| HttpError::new(StatusCode::BAD_REQUEST, "the body is empty; send JSON");
         return serde_json::from_str("null").map_err(empty);
@@ -40,7 +40,7 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, HttpError> {
         // Tracking the path takes time, so it is only done to explain a failure.
         let mut reader = serde_json::Deserializer::from_slice(body);
         let tracked = serde_path_to_error::deserialize::<_, T>(&mut reader).err();
-        explain(&error, &tracked.map(|error| error.path().to_string()).unwrap_or_default())
+        explain(&error, &tracked.map_or_default(|error| error.path().to_string()))
     })
 }
 

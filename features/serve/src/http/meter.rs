@@ -54,8 +54,11 @@ impl RouteMeter {
         if let Some((_, counter)) = self.counters.read().iter().find(|(of, _)| *of == status) {
             return counter.increment(1);
         }
-        let labels =
-            [("service", self.service.to_string()), ("route", self.route.to_string()), ("status", status.as_str().to_owned())];
+        let labels = [
+            ("service", self.service.to_string()),
+            ("route", self.route.to_string()),
+            ("status", status.as_str().to_owned()),
+        ];
         let counter = counter!("mobula_serve_responses_total", &labels);
         counter.increment(1);
         self.counters.write().push((status, counter));

@@ -1,6 +1,5 @@
 //! A running service of the command line or of a script: its replicas, and a listener on this node.
 
-use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -280,7 +279,7 @@ fn not_started() -> HttpError {
     HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message).retry_after(Duration::from_secs(5))
 }
 
-async fn log_loading(service: &str) -> Infallible {
+async fn log_loading(service: &str) -> ! {
     let began = Instant::now();
     loop {
         let seconds = began.elapsed().as_secs();

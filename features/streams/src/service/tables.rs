@@ -108,14 +108,15 @@ fn gauges(status: &StreamStatus) -> Vec<(Gauge, f64)> {
         ("mobula_stream_watermark_age_seconds", seconds(status.watermark)),
         ("mobula_stream_checkpoint_age_seconds", seconds(status.checkpoint_at)),
     ];
-    let mut gauges = Vec::from(own.map(|(name, value)| (gauge!(name, "stream" => stream()), value)));
+    let mut gauges =
+        Vec::from(own.map(|(name, value)| (gauge!(name, "stream" => stream()), value)));
     for partition in &status.partitions {
-        let gauge =
-            gauge!("mobula_stream_lag_records", "stream" => stream(), "partition" => partition.name.clone());
+        let gauge = gauge!("mobula_stream_lag_records", "stream" => stream(), "partition" => partition.name.clone());
         gauges.push((gauge, partition.lag as f64));
     }
     for stage in &status.stages {
-        let of = |name: &'static str| gauge!(name, "stream" => stream(), "stage" => stage.name.clone());
+        let of =
+            |name: &'static str| gauge!(name, "stream" => stream(), "stage" => stage.name.clone());
         gauges.push((of("mobula_stream_busy_ratio"), stage.busy));
         gauges.push((of("mobula_stream_state_bytes"), stage.bytes as f64));
     }

@@ -143,7 +143,7 @@ impl PythonArgs {
         let has_ticket = config.key_file.is_none() && (is_invited || self.state.is_some());
         let ticket = has_ticket.then(|| Ticket::find(self.state.as_deref(), Rights::all()));
         let ticket = ticket.transpose().map_err(Fault::new)?;
-        let mut seeds = ticket.as_ref().map(|ticket| ticket.addresses.clone()).unwrap_or_default();
+        let mut seeds = ticket.as_ref().map_or_default(|ticket| ticket.addresses.clone());
         let mut builder = ticket.map_or_else(Node::builder, Ticket::builder);
         if self.driver || has_ticket {
             seeds.extend(config.join.clone());

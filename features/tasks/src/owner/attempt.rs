@@ -142,7 +142,7 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         let Some(mut call) = self.call.take() else { return };
-        let mode = self.result.as_ref().map(Source::cancel_mode).unwrap_or_default();
+        let mode = self.result.as_ref().map_or_default(Source::cancel_mode);
         // The service reaches tasks whose lease has ended, but may overtake the assignment.
         self.cancel_on_host(mode);
         let cancel = match mode {

@@ -117,7 +117,7 @@ impl Owner {
     }
 
     fn living(&self) -> Vec<NodeId> {
-        let members = self.node.upgrade().map(|node| node.members()).unwrap_or_default();
+        let members = self.node.upgrade().map_or_default(|node| node.members());
         members.iter().filter(|it| it.standing == Standing::Alive).map(|it| it.node).collect()
     }
 

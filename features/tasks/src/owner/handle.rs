@@ -128,7 +128,7 @@ impl Owner {
     }
 
     fn is_member(&self, node: NodeId) -> bool {
-        let members = self.node.upgrade().map(|here| here.members()).unwrap_or_default();
+        let members = self.node.upgrade().map_or_default(|here| here.members());
         members.iter().any(|member| member.node == node && member.standing != Standing::Gone)
     }
 }

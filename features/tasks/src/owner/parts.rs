@@ -25,7 +25,7 @@ impl Owner {
         whole: &Handle,
         index: usize,
         result: &Publisher,
-    ) -> Result<std::convert::Infallible, TaskError> {
+    ) -> Result<!, TaskError> {
         let mut stale = 0;
         loop {
             let (version, referent) = self.resolve(whole, stale).await?;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 
-use mobula_actors::Fault;
 use metrics::{Gauge, gauge};
+use mobula_actors::Fault;
 use parking_lot::Mutex;
 use serde::Deserialize;
 

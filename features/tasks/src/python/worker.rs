@@ -260,7 +260,7 @@ impl Connection {
     }
 
     fn record_failure(&self, frame: &Frame) {
-        let text = frame.inline().map(|text| String::from_utf8_lossy(text)).unwrap_or_default();
+        let text = frame.inline().map_or_default(|text| String::from_utf8_lossy(text));
         let mut parts = text.splitn(3, '\0').map(str::to_owned);
         let [task, error, traceback] = [(); 3].map(|()| parts.next().unwrap_or_default());
         self.failures.record(Failure { task, traceback, ..self.terminal.failure(error) });
@@ -273,7 +273,7 @@ impl Connection {
 }
 
 fn name_in(frame: &Frame) -> Arc<str> {
-    frame.inline().map(|name| String::from_utf8_lossy(name)).unwrap_or_default().into()
+    frame.inline().map_or_default(|name| String::from_utf8_lossy(name)).into()
 }
 
 /// An exception travels within messages, and must not keep a part of the store in use.

@@ -46,7 +46,7 @@ async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = Vec::new();
     timeout(PATIENCE, stream.read_to_end(&mut response)).await.unwrap().unwrap();
-    String::from_utf8_lossy(&response).into_owned()
+    String::from_utf8_lossy_owned(response)
 }
 
 /// Returns the response from its status on. `rest` has further headers, and may have a body.

@@ -47,7 +47,7 @@ impl Usage for Procfs {
 
 /// The name of a process need not be UTF-8.
 fn read(path: &str) -> Option<String> {
-    Some(String::from_utf8_lossy(&fs::read(path).ok()?).into_owned())
+    Some(String::from_utf8_lossy_owned(fs::read(path).ok()?))
 }
 
 /// Reads a line such as `RssAnon:  152 kB`.

@@ -53,7 +53,7 @@ impl Ledger {
     /// `is_own` is true. False if there is none.
     #[must_use]
     pub fn draws_on(&self, demand: &Demand, is_own: impl Fn(u128) -> bool) -> bool {
-        let keys = demand.reservation().map(|within| self.accounts_for(within)).unwrap_or_default();
+        let keys = demand.reservation().map_or_default(|within| self.accounts_for(within));
         !keys.is_empty() && keys.iter().all(|key| is_own(key.placement))
     }
 

@@ -149,7 +149,7 @@ impl Node {
     /// Returns the reservations of the cluster whose nodes answer. A reservation that another node has
     /// just made can be missing for a moment.
     pub async fn reservations(&self) -> Vec<ReservationStatus> {
-        let keepers = self.group(GROUP).map(|group| group.members()).unwrap_or_default();
+        let keepers = self.group(GROUP).map_or_default(|group| group.members());
         let calls = keepers.iter().map(|keeper| keeper.call(KeeperMsg::Status).into_future());
         join_all(calls).await.into_iter().flatten().collect()
     }

@@ -55,7 +55,7 @@ impl Timeline {
     }
 
     pub(super) fn reached(&self) -> Reached {
-        self.reached.as_ref().map(|reached| reached.lock().clone()).unwrap_or_default()
+        self.reached.as_ref().map_or_default(|reached| reached.lock().clone())
     }
 
     fn level_max(&self) -> LevelFilter {

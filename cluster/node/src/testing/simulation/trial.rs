@@ -116,7 +116,7 @@ impl Launcher {
         let mut output = Vec::new();
         let read = reader.read_to_end(&mut output);
         let has_passed = child.wait()?.success();
-        read.map(|_| (has_passed, String::from_utf8_lossy(&output).into_owned()))
+        read.map(|_| (has_passed, String::from_utf8_lossy_owned(output)))
     }
 }
 

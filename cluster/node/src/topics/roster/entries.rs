@@ -65,7 +65,7 @@ impl Entries {
     }
 
     pub(super) fn of(&self, node: NodeId) -> impl ExactSizeIterator<Item = &Arc<Record>> {
-        self.nodes.get(&node).map(|of| of.records.values()).unwrap_or_default()
+        self.nodes.get(&node).map_or_default(|of| of.records.values())
     }
 
     pub(super) fn has(&self, record: &Record) -> bool {

@@ -29,8 +29,7 @@ use crate::error::{Context, Result};
 /// The variable by which a launcher tells one release of the files from another.
 pub(super) const RELEASE_VARIABLE: &str = "MOBULA_RELEASE";
 /// The flags that say what a replica reserves.
-const NEEDS: [&str; 6] =
-    ["--cpus", "--gpus", "--memory", "--label", "--resource", "--priority"];
+const NEEDS: [&str; 6] = ["--cpus", "--gpus", "--memory", "--label", "--resource", "--priority"];
 /// The defaults of `--start-timeout`, and of `--timeout` for a class and for a model server.
 const START_TIMEOUT_S: f64 = 600.0;
 const TIMEOUT_S: f64 = 60.0;

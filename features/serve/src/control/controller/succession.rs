@@ -79,7 +79,7 @@ impl<M: Protocol> Controller<M> {
         self.is_leaving = self.spec.is_some() && is_leaving(&self.home.node);
         let used = BTreeSet::from_iter(self.deployments.iter().flat_map(Deployment::movable));
         let node = self.home.node.upgrade().filter(|_| !used.is_empty());
-        let members = node.map(|node| node.members()).unwrap_or_default();
+        let members = node.map_or_default(|node| node.members());
         // Without a standby, replacements would end with this node too, or be replaced once more.
         let is_left = |it: &&Member| Some(it.node) != self.home.here || self.has_standby();
         let draining = members.iter().filter(|it| it.draining && used.contains(&it.node));

@@ -99,7 +99,7 @@ impl<M: Protocol> Deployment<M> {
             self.rollout.version().filter(|it| it.may_spread() && self.rollout.is_steady());
         let placed = self.ready.iter().filter_map(|(&number, it)| Some((number, it.node?)));
         let replicas = Vec::from_iter(placed.filter(|_| version.is_some()));
-        let hosts = version.map(|it| hosts(it, &replicas, members)).unwrap_or_default();
+        let hosts = version.map_or_default(|it| hosts(it, &replicas, members));
         if let Some((replica, target)) =
             self.spreader.next_move(self.began.elapsed(), &replicas, &hosts)
             && let Some(Action::Start(replacement, version)) = self.rollout.relocate(replica)

@@ -1,6 +1,5 @@
 //! The events of an entity as server-sent events, for a browser's `EventSource`.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -64,7 +63,7 @@ impl<E: Entity> EntityRoutes<E> {
                         })
                     }
                 });
-                let body = stream::iter([place(start)]).chain(pages).map(Ok::<_, Infallible>);
+                let body = stream::iter([place(start)]).chain(pages).map(Ok::<_, !>);
                 Ok((events::HEADERS, Extension(Endless), Body::from_stream(body)).into_response())
             })
         }))

@@ -1,7 +1,5 @@
 //! The stream of a workflow as server-sent events, for a browser's `EventSource`.
 
-use std::convert::Infallible;
-
 use axum::Extension;
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -50,7 +48,7 @@ pub(super) async fn respond<W: Workflow, T: Wire>(
         return Err(response_for(error.clone()));
     }
     let rest = stream::unfold(batches, async |mut it| Some((next(&mut it).await?, it)));
-    let body = stream::iter([first]).chain(rest).map(|batch| Ok::<_, Infallible>(text(batch)));
+    let body = stream::iter([first]).chain(rest).map(|batch| Ok::<_, !>(text(batch)));
     Ok((events::HEADERS, Extension(Endless), Body::from_stream(body)).into_response())
 }
 

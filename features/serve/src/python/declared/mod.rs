@@ -15,7 +15,6 @@ mod proof;
 mod role;
 mod routes;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -205,7 +204,7 @@ impl DeclaredService {
     }
 
     /// DK-2.
-    async fn leave_first_start_to_others(&self) -> Infallible {
+    async fn leave_first_start_to_others(&self) -> ! {
         while !self.terms.fits_here && !self.is_ready() {
             if let Some(node) = self.node.upgrade() {
                 let is_starting = nodes::has_controller_here(&node, &self.plan.name).await;

@@ -1,7 +1,5 @@
 //! Keeps the routes of a listener in step with the replicas, whose code changes as the nodes are replaced.
 
-use std::convert::Infallible;
-
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_command::declared::version_of;
 use tokio::time::sleep;
@@ -16,7 +14,7 @@ pub(super) async fn follow(
     service: &DeclaredService,
     kept: &KeptService,
     deployment: &Deployment,
-) -> Infallible {
+) -> ! {
     let (mut replicas, mut served) = (Vec::new(), None);
     loop {
         let present = deployment.replicas();

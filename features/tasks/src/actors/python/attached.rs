@@ -13,6 +13,7 @@
 //! - **TA-4** The creator's wait for the constructor keeps an actor alive. For one of `mobula.ray`, that wait
 //!   ends with the first crash, because its restarts may have no limit.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -81,9 +82,6 @@ struct ChildEnds {
     locations: Vec<Source>,
 }
 
-/// Stops a tree when it is dropped.
-struct StopTreeOnDrop(Tree);
-
 impl AttachedSupervisor {
     fn new(owner: Arc<Owner>, rules: Rules, wanted: Vec<Wanted>, locations: &[Publisher]) -> Self {
         let ends = Arc::new(ChildEnds {
@@ -114,17 +112,17 @@ impl AttachedSupervisor {
         let _entries =
             Vec::from_iter(self.wanted.iter().map(|wanted| blob_store.open(wanted.secret)));
         let tree = blueprint.start(&node, |spec| spec.on_event(self.hook())).await;
-        let tree = StopTreeOnDrop(tree.map_err(|error| blueprint.explain(error))?);
+        let tree = DropGuard::new(tree.map_err(|error| blueprint.explain(error))?, stop_soon);
         // The children may live long, and must not keep the node alive.
         drop(node);
         let children = locations.iter().zip(progress).enumerate();
         let children =
-            children.map(|(index, (at, progress))| self.follow(&tree.0, index, at, progress));
+            children.map(|(index, (at, progress))| self.follow(&tree, index, at, progress));
         let all = futures::future::try_join_all(children);
         tokio::select! {
             biased;
             ended = all => ended.map(drop),
-            exit = tree.0.wait() => Err(TaskError::ActorDied(self.ends.explain(&exit))),
+            exit = tree.wait() => Err(TaskError::ActorDied(self.ends.explain(&exit))),
         }
     }
 
@@ -332,12 +330,9 @@ impl Drop for AttachedSupervisor {
     }
 }
 
-impl Drop for StopTreeOnDrop {
-    fn drop(&mut self) {
-        let tree = self.0.clone();
-        if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn_boxed(async move { tree.stop(STOP_TIMEOUT).await });
-        }
+fn stop_soon(tree: Tree) {
+    if let Ok(runtime) = Handle::try_current() {
+        runtime.spawn_boxed(async move { tree.stop(STOP_TIMEOUT).await });
     }
 }
 

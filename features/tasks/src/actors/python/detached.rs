@@ -172,11 +172,7 @@ pub(crate) async fn exists(owner: &Owner, name: &str) -> bool {
 }
 
 /// Declares the demand of a declared actor that runs.
-pub(crate) async fn declare_demand(
-    node: &Node,
-    name: &str,
-    demand: &Demand,
-) -> Result<(), Fault> {
+pub(crate) async fn declare_demand(node: &Node, name: &str, demand: &Demand) -> Result<(), Fault> {
     if !could_hold(node, demand) {
         let needs = describe(demand);
         return Err(Fault::new(format!(
