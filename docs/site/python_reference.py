@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Callable
 from functools import cache
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 
 import griffe  # type: ignore[import-not-found, unused-ignore]
 from staging import DOCS, ROOT

@@ -1,5 +1,6 @@
 """Fine-tunes a network that knows the digits 0 to 4 on all ten, with PyTorch on four workers."""
 
+import itertools
 import os
 import signal
 import sys
@@ -56,7 +57,7 @@ def main() -> None:
     calm, killed = (run(train, args=[model, images, labels, at], workers=4) for at in (-1, STEPS // 2))
     times = [report.metrics["time"] for report in killed.reports]
     print(f"loss {calm.reports[0].metrics['loss']:.6f} at first, {calm.values[0]:.6f} at the end")
-    pause = max(later - earlier for earlier, later in zip(times, times[1:]))
+    pause = max(later - earlier for earlier, later in itertools.pairwise(times))
     print(f"with a kill: {killed.values[0]:.6f}, after a pause of {pause:.2f} s")
     sys.exit(calm.values != killed.values or not killed.failures)
 

@@ -6,10 +6,11 @@ place, and no version knows how to update a task or an actor class. It has no ho
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import wraps
 from importlib.machinery import SourceFileLoader
 from types import ModuleType
-from typing import Any, Callable
+from typing import Any
 
 Patch = Callable[[Any, ModuleType], bool]
 

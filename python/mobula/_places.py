@@ -15,7 +15,7 @@ from . import _clouds
 from ._runtime.errors import MobulaError
 from ._runtime.notes import note
 
-Path = Union[str, "os.PathLike[str]"]
+Path = str | os.PathLike[str]
 Place = Union["Folder", "Bucket", "OtherBucket"]
 
 # A file that is still being written, or that tests whether one can be.

@@ -9,9 +9,9 @@ print(reviews.map(clean).ask(Embedder, replicas=(1, 4)).write_parquet("vectors/"
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, Callable, Union
+from typing import Any
 
 from ._data import combining, lakes
 from ._data.combining import DATAFUSION_VERSION_MIN as DATAFUSION_VERSION_MIN
@@ -46,7 +46,7 @@ __all__ = [
 ]
 
 #: A file, a folder or a pattern, or a list of them, which is read in its order.
-Paths = Union[Path, Iterable[Path]]
+Paths = Path | Iterable[Path]
 
 MEDIA_ROWS = 8
 

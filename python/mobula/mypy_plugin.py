@@ -6,8 +6,8 @@ plugins = ["mobula.mypy_plugin"]
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
-from typing import Callable
 
 from mypy.errorcodes import ATTR_DEFINED
 from mypy.nodes import ARG_POS, ARG_STAR, ARG_STAR2, Argument, FuncDef, Var

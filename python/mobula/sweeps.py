@@ -6,9 +6,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, closing
-from typing import Any, Callable, Literal, NamedTuple, get_args
+from typing import Any, Literal, NamedTuple, get_args
 
 from ._keywords import check_options
 from ._runtime.notes import note

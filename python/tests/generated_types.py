@@ -9,10 +9,10 @@ import enum
 import sys
 import types
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Callable, Literal, NamedTuple, Optional, Union
+from typing import Any, Literal, NamedTuple, Optional, Union
 from uuid import UUID
 from zoneinfo import ZoneInfo
 

@@ -7,12 +7,13 @@ import signal
 import statistics
 import sys
 import tempfile
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from itertools import count
 from time import perf_counter
-from typing import Any, Callable
+from typing import Any
 
 from task_sides import CORES, Tasks, awaited_method, remote, start, start_two_nodes, tasks_of, tasks_on
 

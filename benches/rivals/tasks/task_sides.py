@@ -3,9 +3,9 @@
 # mypy: disable-error-code="misc, name-defined, untyped-decorator"
 
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from importlib import import_module
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 CORES = len(os.sched_getaffinity(0))
 STORE_BYTES = 2 << 30

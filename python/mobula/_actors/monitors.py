@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from functools import partial
 from time import monotonic
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 from .._runtime.frames import Request
 from .._runtime.objects import ObjectRef, get

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import pickle
 import sys
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from functools import lru_cache, partial
 from types import CoroutineType
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 from .._process import arrays, forms
 from .._process.actor import Method, unwrapped, variant_of

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 import inspect
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from functools import lru_cache
 from struct import pack, unpack_from
-from typing import Any, Callable, TypeVar
+from typing import Any, TypeVar
 
 from .._runtime import pickling
 from .._runtime.errors import SerializationError

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from math import isfinite
 from time import monotonic
 from types import CoroutineType
-from typing import Any, Callable
+from typing import Any
 
 from .resident import Resident, required
 

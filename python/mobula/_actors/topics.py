@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import sys
 from collections import deque
+from collections.abc import Callable
 from functools import partial
 from math import isfinite
 from time import monotonic
 from types import CoroutineType
-from typing import Any, Callable, Literal
+from typing import Any, Literal
 
 from .._runtime.session import Handle
 from .._runtime.waiting import settled

@@ -7,9 +7,9 @@ import os
 import random
 import time
 import traceback
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Callable
+from typing import TYPE_CHECKING, Any
 
 from .._runtime.poison import end_if_poisoned
 from .._text import readable

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pickle
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, Callable, Union
+from typing import TYPE_CHECKING, Any
 
 from .. import _clouds
 from .._runtime import parcel
@@ -58,7 +58,7 @@ class Stage:
 
 
 # What is no stage in Python is already in the form that the node reads.
-Step = Union[Stage, "dict[str, Any]"]
+Step = Stage | dict[str, Any]
 
 
 @dataclass(frozen=True, eq=False)

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Iterator, Mapping
 from concurrent.futures import Future
 from queue import Queue
-from typing import Any, Union
+from typing import Any
 
 from .._process.actor import Actor
 from .._text import readable
@@ -14,7 +14,7 @@ from .stage import Batch
 from .tables import encode, pa
 
 # An `Event` of the node, such as `"Done"` or `{"Rows": batch}`.
-Event = Union[str, Mapping[str, object]]
+Event = str | Mapping[str, object]
 Request = dict[str, Any]
 
 

@@ -6,9 +6,9 @@ The node reads the tables and writes the result. `features/data/src/python/query
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Callable
+from typing import Any
 
 import datafusion
 import pyarrow as pa

@@ -10,12 +10,12 @@ import os
 import select
 import subprocess
 import threading
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Callable, Union
+from typing import Any
 
 from .. import _clouds
 from .._platform import temporary_folder
@@ -28,7 +28,7 @@ from .._runtime.raised import with_sources
 from .._runtime.session import Session
 from .described import Description, PipelineError, Step, stages_in
 
-Path = Union[str, "os.PathLike[str]"]
+Path = str | os.PathLike[str]
 # A letter for its kind, and its content.
 Frame = tuple[str, bytearray]
 

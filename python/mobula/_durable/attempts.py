@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections import deque
+from collections.abc import Callable
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any, Callable, NoReturn
+from typing import Any, NoReturn
 
 from .._runtime.errors import SerializationError
 from .._runtime.poison import end_if_poisoned

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException, HTTPResponse
-from typing import TYPE_CHECKING, Any, Optional
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from .._errors import MobulaError
@@ -44,8 +44,8 @@ class Completion:
     tool_calls: list[dict[str, Any]] = field(default_factory=list)
     #: `stop`, `length` or `tool_calls`.
     finish_reason: str = ""
-    prompt_tokens: Optional[int] = None  # noqa: UP045 (Python 3.9 evaluates these annotations.)
-    completion_tokens: Optional[int] = None  # noqa: UP045
+    prompt_tokens: int | None = None
+    completion_tokens: int | None = None
 
     @property
     def message(self) -> dict[str, Any]:

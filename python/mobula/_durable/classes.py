@@ -11,7 +11,7 @@ from functools import lru_cache, reduce
 from pathlib import PurePath
 from typing import Any, NamedTuple, get_args, get_origin, get_type_hints
 
-UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
+UNIONS = (typing.Union, types.UnionType)
 SCALARS = frozenset((type(None), bool, int, float, str, bytes))
 PLAIN = SCALARS | {list, dict}
 STORED, TRANSIENT = "__stored_attributes__", "__transient_attributes__"

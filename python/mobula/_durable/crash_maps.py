@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Generator
-from typing import Any, Callable, NamedTuple
+from collections.abc import Callable, Generator
+from typing import Any, NamedTuple
 
 from . import values
 from .attempts import current_step

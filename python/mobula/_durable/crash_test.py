@@ -8,9 +8,9 @@ from __future__ import annotations
 import asyncio
 import inspect
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import IO, Any, Callable, Generic
+from typing import IO, Any, Generic
 
 from .._process.values import Unsendable
 from .._runtime.driver import find_binary

@@ -5,11 +5,11 @@ from __future__ import annotations
 import dataclasses
 import inspect
 from base64 import b64decode
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from copy import deepcopy
 from functools import partial
-from typing import TYPE_CHECKING, Any, Callable, Generic, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, cast, overload
 
 from .._runtime.annotations import signature_of
 from .._runtime.hints import P, T

@@ -11,13 +11,13 @@ from __future__ import annotations
 
 import dataclasses
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from hashlib import blake2b
 from pathlib import PurePath
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from .classes import fields_of, first_name_of, is_model, keys_of

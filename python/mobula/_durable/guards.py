@@ -9,9 +9,10 @@ import logging
 import socket
 import ssl
 import sys
+from collections.abc import Callable
 from functools import cache, wraps
 from traceback import walk_stack
-from typing import Any, Callable
+from typing import Any
 
 from . import locations
 from .loop import make_asyncio_repeatable, running_owner

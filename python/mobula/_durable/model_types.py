@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import typing
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
-from typing import Any, Callable, get_args, get_origin
+from typing import Any, get_args, get_origin
 
 from .._runtime.hints import T
 from .classes import UNIONS, hints_of, is_model, is_record, keys_of, names_of
@@ -58,7 +58,7 @@ def members_in(kind: Any) -> Members:
     members: dict[str, Any] = {}
     for it, is_member in _types_in(kind, False, []):
         for name in stored_names(it) if is_member else ():
-            members[name] = typing.Union[members.get(name, it), it]
+            members[name] = typing.Union[members.get(name, it), it]  # noqa: UP007 (`|` refuses a text.)
     return members
 
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 import json
 import typing
 from collections import deque
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from enum import Enum
-from typing import Any, Callable, get_args, get_origin
+from typing import Any, get_args, get_origin
 
 from .classes import (
     PLAIN,
@@ -122,7 +122,7 @@ class _Preparation:
             return next(iter(options), None)
         trial = Reading(self.reading.rules)
         try:
-            value = self.reader_of(typing.Union[tuple(options)])(named or content, trial)
+            value = self.reader_of(typing.Union[tuple(options)])(named or content, trial)  # noqa: UP007
         except Doubt:
             raise
         except (Mismatch, TypeError):

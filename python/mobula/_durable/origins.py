@@ -15,12 +15,12 @@ from __future__ import annotations
 
 import logging
 import weakref
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import lru_cache
-from typing import Any, Callable
+from typing import Any
 
 from .attributes import attributes_of
 from .classes import STORED, TRANSIENT, declared_attributes, fields_of, first_name_of, is_record

@@ -12,11 +12,11 @@ import random
 import sys
 import uuid
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import wraps
 from hashlib import shake_256
 from types import FrameType, ModuleType
-from typing import TYPE_CHECKING, Any, Callable
+from typing import TYPE_CHECKING, Any
 
 from . import locations
 from .loop import running_owner

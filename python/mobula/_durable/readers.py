@@ -8,13 +8,14 @@ import dataclasses
 import datetime
 import sys
 import typing
+from collections.abc import Callable
 from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
 from functools import cache, lru_cache, partial
 from pathlib import Path, PurePath
 from types import GenericAlias, SimpleNamespace
-from typing import Any, Callable, Union, get_args, get_origin, get_type_hints
+from typing import Any, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from .attributes import Unstated
@@ -247,7 +248,7 @@ def _readers_with_types(kind: Any, types: tuple[Any, ...]) -> dict[str, Reader]:
     for name in readers if bound else ():
         with suppress(KeyError, TypeError):
             holder: Any = GenericAlias(list, hints_of(kind)[name])
-            filled = holder[tuple(Union[bound[it], Any] for it in holder.__parameters__)]
+            filled = holder[tuple(Union[bound[it], Any] for it in holder.__parameters__)]  # noqa: UP007
             readers[name] = reader_of(*get_args(filled))
     return readers
 

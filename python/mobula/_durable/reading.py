@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from typing import Any, Callable, NamedTuple, get_origin
+from collections.abc import Callable, Collection
+from typing import Any, NamedTuple, get_origin
 
 from .attributes import restore_attributes
 from .classes import class_beside, is_record, keys_of, names_of, past_of

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextvars import Context
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
-from typing import Any, Callable, NamedTuple, Union
+from typing import Any, NamedTuple
 
 from . import locations
 from .fingerprints import Fingerprint
 from .loop import Timer
 from .queues import Queue
 
-Duration = Union[float, timedelta]
+Duration = float | timedelta
 
 # The largest time that a journal holds, which stands for none.
 FOREVER_MS = 2**63 - 1

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, Callable
+from typing import Any
 
 from .._runtime.annotations import signature_of
 from .._runtime.errors import SerializationError

@@ -20,13 +20,13 @@ import inspect
 import json
 import logging
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from copy import copy as shallow_copy
 from datetime import datetime, time, timedelta
 from functools import lru_cache, partial
 from types import SimpleNamespace
-from typing import Any, Callable, NamedTuple, get_type_hints
+from typing import Any, NamedTuple, get_type_hints
 
 from .._process import forms, pack
 from .._process.values import Unsendable

@@ -9,13 +9,13 @@ A function that raises hides its later checks, so writing such a record causes a
 from __future__ import annotations
 
 import weakref
-from collections.abc import Collection, Hashable, Iterable
+from collections.abc import Callable, Collection, Hashable, Iterable
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import lru_cache, partial
 from itertools import combinations
 from traceback import walk_tb
-from typing import Any, Callable
+from typing import Any
 
 from .._runtime.annotations import signature_of
 from .classes import keys_of

@@ -6,11 +6,12 @@ import asyncio
 import json
 import resource
 import signal
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
-from typing import Any, Callable
+from typing import Any
 
 from .._process.actor import Actor
 from .._process.owner import mark_output

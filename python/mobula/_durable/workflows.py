@@ -5,11 +5,11 @@ from __future__ import annotations
 import inspect
 import warnings
 from base64 import b64decode
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import cached_property
-from typing import Any, Callable, Generic, Literal, TypeVar, Union
+from typing import Any, Generic, Literal, TypeVar
 
 from .._runtime.annotations import signature_of
 from .._runtime.features import Serialized
@@ -24,7 +24,7 @@ from .steps import NO_OPTIONS, Duration, Options, checked_amounts, milliseconds,
 
 Input = TypeVar("Input")
 Output = TypeVar("Output")
-Code = Union[Callable[[Flow, Input], Awaitable[Output]], Callable[[Flow], Awaitable[Output]]]
+Code = Callable[[Flow, Input], Awaitable[Output]] | Callable[[Flow], Awaitable[Output]]
 
 KEEP_DEFAULT = timedelta(days=7)
 

@@ -6,7 +6,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from typing import Any, Optional
+from typing import Any
 
 import anyio
 import httpx2
@@ -63,7 +63,7 @@ class Call:
                 raise Fatal(f"the tool may have run: {described(error)}") from None
             raise
 
-    async def send_once(self) -> Optional[dict[str, Any]]:  # noqa: UP045 (This annotation is evaluated.)
+    async def send_once(self) -> dict[str, Any] | None:
         """Returns None if the call has certainly not run, and may succeed later."""
         traffic = Traffic()
         try:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import inspect
 import re
-from collections.abc import Awaitable, Collection, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from functools import partial
-from typing import Any, Callable, Optional
+from typing import Any, Optional
 
 from mcp import types
 from pydantic import ConfigDict, Field, PydanticUserError, create_model
@@ -135,11 +135,11 @@ def of_workflow(
     text = f"{inspect.getdoc(workflow.function) or ''}\n\n{text}".strip()
     yield Tool(f"{name}_start", text, {**identified, **input}, {"id": str}, start, idempotent_hint=True)
     text = f"Says whether the workflow is {STATUSES}. Once it has completed, this has its output."
-    results = {"status": str, "reason": str, "output": Optional[workflow.returns]}
+    results = {"status": str, "reason": str, "output": Optional[workflow.returns]}  # noqa: UP045
     yield Tool(f"{name}_status", text, identified, results, report, read_only_hint=True)
     for signal, kind in signals.items():
         text = f"Sends the signal `{signal}` to the workflow. All calls with the same `key` send it once."
-        parameters = {**identified, "value": (kind, REQUIRED), "key": (Optional[str], None)}
+        parameters = {**identified, "value": (kind, REQUIRED), "key": (str | None, None)}
         yield Tool(f"{name}_signal_{signal}", text, parameters, {}, partial(send, signal))
     if cancel:
         yield Tool(f"{name}_cancel", "Cancels the workflow.", identified, {}, stop, idempotent_hint=True)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import collections.abc  # noqa: F401  (`FORMS` finds it among the loaded modules)
 import os
 import sys
+from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, Callable
+from typing import Any
 
 from .._text import shown
 from . import arrays

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import threading
 from collections import deque
+from collections.abc import Callable
 from functools import partial
 from itertools import count
 from math import ceil, inf
 from select import select
 from struct import Struct
 from time import monotonic
-from typing import Any, Callable
+from typing import Any
 
 from .._text import shown
 from . import arrays, forms

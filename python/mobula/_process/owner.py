@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import io
 import sys
+from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, Callable
+from typing import Any
 
 #: The names under which the node logs what the running code prints, separated by `/`.
 owner: ContextVar[str] = ContextVar("mobula.owner", default="")

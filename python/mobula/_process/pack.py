@@ -5,8 +5,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from struct import Struct, error
-from typing import Any, Callable
+from typing import Any
 
 from .._text import shown
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Awaitable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from math import inf
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, Callable, Union
+from typing import TYPE_CHECKING, Any
 
 from .._text import readable, shown
 from .answer import Answer
@@ -214,4 +214,4 @@ def several(items: Any) -> Iterable[Any]:
 
 
 RIGHTS = (Reply, Stream)
-Right = Union[Reply, Stream, Together]
+Right = Reply | Stream | Together

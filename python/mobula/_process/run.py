@@ -16,7 +16,7 @@ import traceback
 from functools import partial
 from time import monotonic, sleep
 from types import AsyncGeneratorType, CoroutineType, GeneratorType, TracebackType
-from typing import TYPE_CHECKING, Any, Union
+from typing import TYPE_CHECKING, Any
 
 from .._text import readable, shown
 from . import log
@@ -42,9 +42,9 @@ UNFINISHED = (CoroutineType, GeneratorType, AsyncGeneratorType)
 WORKER = "__mp_main__"
 
 # A class, or several by their names.
-Actors = Union[type[Actor], dict[str, type[Actor]]]
+Actors = type[Actor] | dict[str, type[Actor]]
 # A message that can run: its method, the right to answer, the arguments.
-Call = tuple[Method, Union[Reply, Stream, None], Any, dict[str, Any]]
+Call = tuple[Method, Reply | Stream | None, Any, dict[str, Any]]
 
 
 def serve(actor: Actors, at_once: int = AT_ONCE_DEFAULT) -> None:

@@ -7,8 +7,9 @@ import socket
 import threading
 from array import array
 from collections import deque
+from collections.abc import Callable
 from struct import Struct
-from typing import Any, Callable
+from typing import Any
 
 from .._platform import CLOSE_ON_EXEC
 from .pack import MALFORMED, Read, Write

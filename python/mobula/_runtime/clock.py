@@ -5,8 +5,8 @@ from __future__ import annotations
 import heapq
 import itertools
 import threading
+from collections.abc import Callable
 from time import monotonic
-from typing import Callable
 
 
 class Clock:

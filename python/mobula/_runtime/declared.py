@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import Callable
+from collections.abc import Callable
 
 #: Whether a worker is importing the code, which must not start or use a node meanwhile.
 is_importing = False

@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping, Sequence
-from typing import Any, Union
+from typing import Any
 
 from .frames import Request
 from .notes import note
 from .session import Handle, Session
 
-Path = Union[str, "os.PathLike[str]"]
+Path = str | os.PathLike[str]
 
 FIELDS = ("packages", "lock", "variables", "folder", "exclude", "gitignore", "keep_installed")
 

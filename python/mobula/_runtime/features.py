@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping, Sequence
-from typing import Any, Union
+from typing import Any
 
 from .env import Env, number_of
 from .frames import Notice, Request, frame
@@ -14,7 +14,7 @@ from .session import Handle, Outcome, Session
 DONE: Outcome = Notice.READY, ()
 
 #: What serde reads as an enum or a struct: the name of a variant, `{name: content}`, or fields.
-Serialized = Union[str, Mapping[str, object]]
+Serialized = str | Mapping[str, object]
 
 
 def ask(

@@ -7,12 +7,11 @@ import socket
 import sys
 import threading
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
 from struct import Struct, pack, unpack_from
-from typing import Callable, Union
 
 from .._platform import IS_PORTABLE, NO_SIGNAL
 
@@ -36,7 +35,7 @@ HEADER_AND_INPUT = Struct(f"{REQUEST_HEADER.format}Q")
 NOTICE_HEADER = Struct("<BQQ")
 VALUE_HEADER = Struct("<QII")
 
-Buffer = Union[bytes, memoryview]
+Buffer = bytes | memoryview
 
 # Python 3.11 has the quicker one.
 _call = getattr(operator, "call", operator.methodcaller("__call__"))

@@ -1,14 +1,6 @@
-"""Type variables, also for Python 3.9, where only type checkers know `ParamSpec`."""
+"""The type variables that the package shares."""
 
-import sys
-from typing import TYPE_CHECKING, TypeVar
-
-if TYPE_CHECKING:
-    from typing_extensions import ParamSpec
-elif sys.version_info >= (3, 10):
-    from typing import ParamSpec
-else:
-    ParamSpec = TypeVar
+from typing import ParamSpec, TypeVar
 
 #: The parameters of a function or a constructor.
 P = ParamSpec("P")

@@ -11,10 +11,10 @@ import select
 import socket
 import threading
 from collections import deque
+from collections.abc import Callable
 from functools import partial
 from itertools import repeat
 from struct import Struct
-from typing import Callable
 
 from .._platform import IS_PORTABLE
 from .frames import INLINE_BYTES_MAX, NOTICE_HEADER, VALUE_HEADER, Notice, call_locked, notices

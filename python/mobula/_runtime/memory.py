@@ -5,10 +5,9 @@ from __future__ import annotations
 import mmap
 import weakref
 from collections import deque
-from collections.abc import MutableMapping
+from collections.abc import Callable, MutableMapping
 from pickle import PickleBuffer
 from struct import Struct
-from typing import Callable
 
 from .._platform import inode_of_memory, open_memory
 

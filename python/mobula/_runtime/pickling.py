@@ -9,12 +9,12 @@ from __future__ import annotations
 import inspect
 import marshal
 import pickle
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from math import inf
 from struct import calcsize, pack, unpack_from
 from types import CodeType, FunctionType, MethodType, SimpleNamespace
-from typing import TYPE_CHECKING, Any, Callable, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakValueDictionary
 
 from . import by_value

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, Callable, Generic
+from typing import Any, Generic
 
 from .errors import EndOfStream
 from .objects import ObjectRef, T_co, get

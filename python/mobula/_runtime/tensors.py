@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection
+from itertools import pairwise
 from pickle import PickleBuffer
 from typing import Any, NamedTuple
 
@@ -109,7 +110,7 @@ def _storage_of(tensor: Any) -> Any:
 
 def _overlap(spans: list[Span]) -> bool:
     ordered = sorted(spans)
-    return any(first.end > second.start for first, second in zip(ordered, ordered[1:]))
+    return any(first.end > second.start for first, second in pairwise(ordered))
 
 
 def _storage(data: memoryview | bytearray) -> Any:

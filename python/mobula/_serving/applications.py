@@ -6,8 +6,9 @@ import inspect
 import pickle
 import sys
 import threading
+from collections.abc import Callable
 from math import inf
-from typing import Any, Callable
+from typing import Any
 
 from .._runtime import pickling
 from .._runtime.annotations import signature_of

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import base64
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from functools import cache, partial
 from math import inf
 from time import monotonic
-from typing import Any, Callable
+from typing import Any
 
 from .._runtime import pickling
 from .._runtime.driver import current

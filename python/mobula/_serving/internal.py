@@ -12,9 +12,9 @@ import hmac
 import os
 import pickle
 import zlib
-from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 from .._runtime import pickling, raised
 from .files import ClassFile

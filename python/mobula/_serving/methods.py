@@ -6,7 +6,8 @@ import base64
 import inspect
 import json
 import types
-from typing import Any, Callable, Union, get_args, get_origin
+from collections.abc import Callable
+from typing import Any, Union, get_args, get_origin
 
 from .._runtime.annotations import signature_of
 from .marks import HttpError as HttpError
@@ -20,7 +21,7 @@ JSON_TYPES: dict[Any, str] = {
     dict: "object",
     type(None): "null",
 }
-UNIONS = (Union, getattr(types, "UnionType", Union))
+UNIONS = (Union, types.UnionType)
 # A sole parameter with one of these names and no annotation gets the whole body.
 BODY_NAMES = ("body", "request")
 # The media type of the calls of `mobula.service`, and how they write bytes.

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 from collections import deque
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from functools import cached_property, partial
-from typing import Any, Callable
+from typing import Any
 
 from .._errors import MobulaError
 from .._runtime import features

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import inspect
 import logging
-from collections.abc import AsyncIterator, Awaitable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from time import monotonic
 from types import CoroutineType
-from typing import Any, Callable
+from typing import Any
 from urllib.parse import quote
 
 from .._process.actor import Actor, batched

@@ -5,8 +5,8 @@ from __future__ import annotations
 import inspect
 import os
 import shlex
-from collections.abc import Awaitable, Mapping, Sequence
-from typing import Any, Callable, NamedTuple, Union
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from .._runtime import parcel
 from .._runtime.annotations import annotations_of, signature_of
@@ -20,8 +20,8 @@ from .methods import resolved
 from .replica import public_methods
 
 #: A class or an ASGI application, or `"FILE.py:NAME"` or `"MODULE:NAME"` for one of them.
-Target = Union[type, Callable[[Any, Any, Any], Awaitable[None]], str]
-Command = Union[str, Sequence[Union[str, int, "os.PathLike[str]"]]]
+Target = type | Callable[[Any, Any, Any], Awaitable[None]] | str
+Command = str | Sequence[str | int | os.PathLike[str]]
 
 
 class Version(NamedTuple):

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import takewhile
 from math import isfinite
-from typing import Any, Optional
+from typing import Any
 
 from .setting import CLOSED, CLOSING, DOUBT, FINAL, GAP, REOPENED, Origin, Survey, current
 from .windows import Spanned, Stats, Window, field_of
@@ -17,7 +17,7 @@ from .windows import Spanned, Stats, Window, field_of
 WITH_REVISIONS = 3
 
 #: A number that follows from the result of another window, with its time. A revision replaces it.
-Part = tuple[int, Origin, Optional[float]]
+Part = tuple[int, Origin, float | None]
 
 
 @dataclass

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import MutableSequence
-from typing import Any, Callable
+from collections.abc import Callable, MutableSequence
+from typing import Any
 
 from .._runtime.env import Path
 from .actors import check_function

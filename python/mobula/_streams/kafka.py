@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from base64 import b64decode
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Callable, Optional
+from typing import Any
 
 from msgspec import Struct
 
@@ -18,18 +18,17 @@ from .sinks import Sink
 from .sources import Place, Source
 
 
-# msgspec evaluates these annotations, and Python 3.9 has no `|` for types.
 class KafkaRecord(Struct, frozen=True):
     """A record of Kafka with all its parts."""
 
     #: Its key, if it has one.
-    key: Optional[bytes]  # noqa: UP045
+    key: bytes | None
     #: Its value, or `None` for a tombstone.
-    value: Optional[bytes]  # noqa: UP045
+    value: bytes | None
     #: The names and the values of its headers in their order. A name may occur more than once.
-    headers: list[tuple[str, Optional[bytes]]]  # noqa: UP045
+    headers: list[tuple[str, bytes | None]]
     #: The broker's timestamp in milliseconds since 1970, if it has one.
-    time: Optional[int]  # noqa: UP045
+    time: int | None
     #: The number of its partition.
     partition: int
     #: Its offset in that partition.

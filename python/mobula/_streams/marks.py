@@ -8,7 +8,8 @@ is white space to every parser, and the node removes it from all that it reads a
 from __future__ import annotations
 
 import re
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 import msgspec
 

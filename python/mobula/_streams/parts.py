@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Callable, ClassVar, Union
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from msgspec import Struct
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from .typed import EventClass
 
 #: The name of a field of the event, or a function of the event.
-Getter = Union[str, Callable[[Any], Any]]
+Getter = str | Callable[[Any], Any]
 
 
 class Effect(Struct, frozen=True):

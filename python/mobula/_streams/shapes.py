@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Union
+from typing import Any
 
 from msgspec import NODEFAULT
 from msgspec import inspect as kinds
@@ -30,7 +30,7 @@ SCALARS: dict[type, str] = {
 }
 
 #: The type of a value as the node reads it, such as `"text"` or `{"list": "text"}`.
-Shape = Union[str, dict[str, object]]
+Shape = str | dict[str, object]
 
 
 class Description:

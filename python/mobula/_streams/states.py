@@ -10,10 +10,10 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from copy import deepcopy
 from functools import partial
-from typing import Any, Callable, NamedTuple, get_args, get_origin
+from typing import Any, NamedTuple, get_args, get_origin
 
 from .._durable.classes import (
     PLAIN,

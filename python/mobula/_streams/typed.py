@@ -7,10 +7,10 @@ reading it in a later step cannot fail.
 from __future__ import annotations
 
 import copyreg
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
 from functools import partial
-from typing import Any, Callable, get_type_hints
+from typing import Any, get_type_hints
 
 import msgspec
 

@@ -8,10 +8,11 @@ of `CIRCUMSTANCES` follow.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import redirect_stdout
 from io import StringIO
 from operator import attrgetter, itemgetter
-from typing import Any, Callable
+from typing import Any
 
 from .actors import Context
 from .entries import Entries, Entry

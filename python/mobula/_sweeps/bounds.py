@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import fields, is_dataclass
 from datetime import date, timedelta
 from enum import Enum
 from numbers import Number, Real
 from pathlib import PurePath
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 # A longer description is cut, and gets a checksum.
 TEXT_MAX = 100

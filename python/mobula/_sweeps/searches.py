@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
 from importlib import import_module
 from random import Random
-from typing import Any, Callable, Optional
+from typing import Any
 
 from .._places import CheckpointError
 from .bounds import Bounds, choices, described, interval
 from .trials import Trial
 
 #: The parameters of a trial and their memo, or None if the search has tried everything.
-Choice = Optional[tuple[dict[Any, Any], Any]]
+Choice = tuple[dict[Any, Any], Any] | None
 
 
 class Later(Enum):

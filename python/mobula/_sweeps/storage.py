@@ -9,8 +9,8 @@ import json
 import pickle
 import re
 import sys
-from collections.abc import Iterable, Mapping
-from typing import Any, Callable
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
 from zipfile import BadZipFile, ZipFile
 
 from .._places import CheckpointError, Path, Turn, failing_to, open_place

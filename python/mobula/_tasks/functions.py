@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import AsyncIterator, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from functools import partial, update_wrapper
-from typing import TYPE_CHECKING, Any, Callable, Generic, Protocol, Union, overload
+from typing import TYPE_CHECKING, Any, Generic, Protocol, overload
 
 from .._actors.actors import ActorClass, is_generator
 from .._actors.specs import ActorCode
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 RETRIES_DEFAULT = 3
 
 # What generator functions are declared to return.
-Yielding = Union[Iterator[T], AsyncIterator[T]]
+Yielding = Iterator[T] | AsyncIterator[T]
 
 
 class RemoteFunction(Generic[P, R_co]):

@@ -8,10 +8,11 @@ import signal
 import socket
 import sys
 import threading
+from collections.abc import Callable
 from contextvars import copy_context
 from time import perf_counter
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, Callable
+from typing import TYPE_CHECKING, Any
 
 from .._actors.resident import Resident
 from .._runtime import sources

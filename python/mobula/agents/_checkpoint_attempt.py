@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from hashlib import sha256
 from types import SimpleNamespace
-from typing import Any, Callable
+from typing import Any
 
 from langgraph._internal._constants import CONFIG_KEY_RESUME_MAP, CONFIG_KEY_RESUMING, CONFIG_KEY_TASK_ID
 from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple

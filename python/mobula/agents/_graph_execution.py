@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Collection, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from copy import copy
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, Callable, NamedTuple, NoReturn, Optional
+from typing import Any, NamedTuple, NoReturn
 
 from langchain_core.runnables.config import merge_configs
 from langgraph.errors import GraphRecursionError, InvalidUpdateError, NodeTimeoutError
@@ -61,7 +61,7 @@ class Stop(NamedTuple):
     used: tuple[Part, ...] = ()
     #: The superstep has not come to its end, and needs the same answers again.
     is_postponed: bool = False
-    doubt: Optional[Doubt] = None  # noqa: UP045
+    doubt: Doubt | None = None
     has_changed_context: bool = False
     #: About the values that could not be stored whole.
     warnings: tuple[str, ...] = ()

@@ -6,8 +6,9 @@ This is a stored format. The entry `o/SUPERSTEP/CALL/COUNT` of a thread is a lis
 from __future__ import annotations
 
 import secrets
+from collections.abc import Callable
 from hashlib import sha256
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 from .._durable import maps, values
 from .._durable.attempts import current_step

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import replace
 from functools import partial, wraps
 from traceback import walk_tb
 from types import SimpleNamespace
-from typing import Any, Callable
+from typing import Any
 
 from pydantic_ai import _output
 from pydantic_ai._enqueue import unit_bodies_run_here

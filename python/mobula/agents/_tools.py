@@ -7,10 +7,10 @@ function of a tool is watched from within, and the step fails if its outcome is 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
-from typing import Any, Callable
+from typing import Any
 
 from pydantic import PydanticUserError, TypeAdapter
 from pydantic_core import to_json

@@ -21,10 +21,10 @@ import dataclasses
 import pickle
 import sys
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import chain
-from typing import Any, Callable, NoReturn
+from typing import Any, NoReturn
 
 from .._durable import values
 from .._durable.classes import SCALARS, class_at, fields_of, is_model, is_record, keys_of, past_of, path_of

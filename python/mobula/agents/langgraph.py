@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Collection, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
 from copy import copy
 from itertools import count
-from typing import Any, Callable, Optional, TypeVar
+from typing import Any, TypeVar
 
 try:
     from langchain_core.runnables.config import merge_configs
@@ -39,7 +39,7 @@ __all__ = ["Checkpointer", "once", "run"]
 
 Marked = TypeVar("Marked")
 #: The name of a thread, the number of its latest checkpoint, and the turn of a run on it.
-Opened = tuple[str, int, Optional[Turn]]
+Opened = tuple[str, int, Turn | None]
 
 # The patch for the steps with which the runs on a named thread take turns.
 TAKES_TURNS = "mobula.langgraph-turns"
@@ -150,7 +150,7 @@ async def _named_thread(flow: Flow, thread: str) -> AsyncIterator[Opened]:
         return
     with Turn(flow, thread) as turn:
 
-        async def take() -> Optional[int]:  # noqa: UP045
+        async def take() -> int | None:
             return (await _open(thread))[1] if await turn.ask() else None
 
         async with _closing(flow, turn.leave, flow._execution.fails_on):

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from types import FunctionType
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 from .._actors.actors import is_generator
 from .._runtime.signatures import Parameters, parameters_of_method

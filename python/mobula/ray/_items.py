@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import zlib
 from functools import lru_cache
-from typing import Any, NamedTuple, Union
+from typing import Any, NamedTuple
 
 from .._runtime import pickling
 from .._runtime.driver import status_of
@@ -23,7 +23,7 @@ class Stored(NamedTuple):
 
 
 #: A small pickle, the reference to a value that cannot be replaced, or a value that can.
-Item = Union[bytes, ObjectRef[Any], Stored]
+Item = bytes | ObjectRef[Any] | Stored
 
 
 def packed(value: Any, session: Session, is_replaceable: bool) -> Item:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any, Union
+from typing import Any
 
 from ._actor_table import OWN_PREFIX
 from ._objects import get
 from .actor import ActorClass
 
-Text = Union[str, bytes]
+Text = str | bytes
 
 
 def _internal_kv_get(key: Text, *, namespace: Text | None = None) -> Any:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
 from opcode import opmap
 from types import FrameType
-from typing import Any, Callable
+from typing import Any
 
 from ._alias import PACKAGE, is_installed
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import gc
 import traceback
+from collections.abc import Callable
 from functools import lru_cache, partial
 from os import getpid
-from typing import TYPE_CHECKING, Any, Callable
+from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
 from .._runtime import objects, pickling

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import Any, Callable, NoReturn
+from typing import Any, NoReturn
 
 from .. import api
 from .._runtime import raised

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial, update_wrapper
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 from .. import api
 from .._actors.actors import is_generator

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pickle
 from collections import deque
+from collections.abc import Callable
 from numbers import Real
-from typing import Any, Callable
+from typing import Any
 
 from .._runtime import raised
 from .._runtime.errors import MobulaError, WorkerCrashedError

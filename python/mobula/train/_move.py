@@ -8,8 +8,8 @@ that order, a worker that names a step waits. All of them then save at the first
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from time import monotonic
-from typing import Callable
 
 from .result import Checkpoint
 

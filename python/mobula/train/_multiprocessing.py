@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import pickle
 from collections import ChainMap
+from collections.abc import Callable
 from io import BytesIO
 from multiprocessing import reduction
 from multiprocessing.process import BaseProcess
 from operator import itemgetter
-from typing import Any, Callable, ClassVar
+from typing import Any, ClassVar
 
 from .._runtime import by_value, sources
 

@@ -9,10 +9,11 @@ import math
 import os
 import signal
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from numbers import Real
 from queue import SimpleQueue
-from typing import Any, Callable
+from typing import Any
 
 from ._move import PAUSE_MAX_S
 

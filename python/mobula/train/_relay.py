@@ -10,11 +10,11 @@ import itertools
 import pickle
 import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from queue import SimpleQueue
 from struct import unpack_from
-from typing import Any, Callable
+from typing import Any
 
 from .._runtime import pickling
 from .._runtime.errors import MobulaError

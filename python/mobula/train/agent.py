@@ -10,10 +10,11 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from importlib import import_module
 from queue import Empty, Queue
-from typing import Any, Callable
+from typing import Any
 
 from .._platform import IS_PORTABLE, host_id, process_group
 from .._runtime import sources

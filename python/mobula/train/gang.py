@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
-from typing import Any, Callable
+from typing import Any
 
 from .._actors.actors import ActorHandle, actor, kill
 from .._keywords import check_options

@@ -21,7 +21,7 @@ class Greeter:
             raise ValueError("there is no word")
         self.word = word
 
-    def greet(self, times: Optional[int] = None) -> str:  # noqa: UP045
+    def greet(self, times: Optional[int] = None) -> str:
         return self.word * (times or 1)
 
 

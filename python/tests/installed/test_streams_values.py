@@ -24,8 +24,6 @@ from streams_app import append, written
 
 from support import WithNode
 
-# ruff: noqa: UP045  (Python 3.9 evaluates these annotations.)
-
 
 class Kind(enum.Enum):
     DEBIT = "debit"

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import itertools
 import json
 import random
 import time
@@ -205,7 +206,7 @@ class Run:
             return False
         return any(
             part == node.parts[1] if node.form == "race" else node.form == "timeout" and node.seconds < HOUR_S
-            for node, part in zip(path, path[1:])
+            for node, part in itertools.pairwise(path)
         )
 
 

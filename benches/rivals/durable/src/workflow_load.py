@@ -10,9 +10,9 @@ import subprocess
 import sys
 import time
 import uuid
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Callable, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 WARM_UP_SECONDS = 2
 MEASURE_SECONDS = 5

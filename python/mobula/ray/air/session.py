@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 from .._missing import getattr_of
 from ..train import get_checkpoint, get_context, get_dataset_shard, report

@@ -7,11 +7,11 @@ partition to one task. So no process holds more than a few blocks, and the objec
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import accumulate, count, islice
-from typing import Any, Callable
+from typing import Any
 
 import numpy
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import copy
 import io
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from importlib.util import find_spec
-from typing import Any, Callable
+from typing import Any
 
 import numpy
 import pyarrow.csv

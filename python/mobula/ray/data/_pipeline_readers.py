@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import groupby, takewhile
-from typing import Any, Callable
+from typing import Any
 from urllib.parse import unquote
 
 from ..._data.tables import pa

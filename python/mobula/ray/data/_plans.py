@@ -11,12 +11,12 @@ import sys
 import time
 import warnings
 from collections import Counter, deque
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import chain, islice, takewhile
-from typing import Any, Callable
+from typing import Any
 
 from ... import api
 from ..._data.described import PipelineWarning

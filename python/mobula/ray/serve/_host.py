@@ -7,8 +7,8 @@ import atexit
 import inspect
 import os
 import pickle
-from collections.abc import AsyncIterator, Iterator
-from typing import Any, Callable, NamedTuple
+from collections.abc import AsyncIterator, Callable, Iterator
+from typing import Any, NamedTuple
 
 from ..._runtime.driver import current
 from ..._serving.answers import items_of

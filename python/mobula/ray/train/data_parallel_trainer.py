@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, Callable, Optional
+from typing import Any
 
 from ... import api, train
 from ..._runtime.annotations import signature_of
@@ -25,7 +25,7 @@ from ._worker import Plan, Stored, remove, work
 
 __getattr__ = getattr_of(__name__)
 
-Listener = Callable[[dict[str, Any], Optional[Checkpoint]], object]
+Listener = Callable[[dict[str, Any], Checkpoint | None], object]
 
 
 class DataParallelTrainer:

@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from numbers import Real
-from typing import Any, Union
+from typing import Any
 
 from .._missing import getattr_of, refuse
 from ._metrics import Goal, flattened
@@ -17,7 +17,7 @@ from .experiment import Trial
 __getattr__ = getattr_of(__name__)
 
 #: Names, or a mapping from names to headings.
-Columns = Union[Sequence[str], Mapping[str, str], None]
+Columns = Sequence[str] | Mapping[str, str] | None
 #: What Tune adds to each result, and a table leaves out unless it is asked for.
 HIDDEN = frozenset("checkpoint_dir_name config done hostname pid time_this_iter_s timestamp trial_id".split())
 

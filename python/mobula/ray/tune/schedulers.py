@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import count, takewhile
 from statistics import fmean, median
-from typing import Any, Callable
+from typing import Any
 
 from ...sweeps import Asha
 from .._missing import getattr_of

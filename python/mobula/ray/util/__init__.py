@@ -1,6 +1,7 @@
 """Placement groups, a pool of actors, a queue and custom serializers."""
 
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 import cloudpickle
 

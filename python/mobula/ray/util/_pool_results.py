@@ -9,13 +9,13 @@ from __future__ import annotations
 import sys
 import threading
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from itertools import islice
 from multiprocessing import TimeoutError
-from typing import Any, Callable
+from typing import Any
 
 from ..._runtime import raised
 from ..._runtime.notes import warn

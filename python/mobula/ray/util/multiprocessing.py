@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 import threading
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from functools import partial
 from itertools import islice
 from multiprocessing import JoinableQueue, TimeoutError
-from typing import Any, Callable
+from typing import Any
 
 from ... import api
 from ..._runtime.driver import current

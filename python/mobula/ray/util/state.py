@@ -9,10 +9,10 @@ lack raises `ValueError`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice, repeat
-from typing import Any, Callable
+from typing import Any
 
 from ... import api
 from ..._runtime.driver import Driver, current

@@ -5,12 +5,12 @@ Annotations are evaluated here, because FLAML takes the type of a domain from th
 
 import math
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from importlib import import_module
 from numbers import Integral
 from random import Random
-from typing import Any, Callable, ClassVar, Optional
+from typing import Any, ClassVar
 
 from ..._missing import getattr_of
 
@@ -81,7 +81,7 @@ class _Number(Domain):
     lower: float
     upper: float
     is_log: bool = False
-    q: Optional[float] = None
+    q: float | None = None
 
     #: Libraries tell the kinds of domains apart by their classes and the classes of their samplers.
     _LogUniform: ClassVar[type[Sampler]]
@@ -176,7 +176,7 @@ class Normal(Domain, Sampler):
 
     mean: float
     sd: float
-    q: Optional[float] = None
+    q: float | None = None
 
     @property
     def sampler(self) -> Sampler:
@@ -319,9 +319,9 @@ def _random_of(state: Any) -> Random:
     return Random(bytes(state.bytes(8)))
 
 
-def _quantized(sampler: Sampler, q: Optional[float]) -> Sampler:
+def _quantized(sampler: Sampler, q: float | None) -> Sampler:
     return sampler if q is None else Quantized(sampler, q)
 
 
-def _rounded(value: float, q: Optional[float]) -> float:
+def _rounded(value: float, q: float | None) -> float:
     return value if q is None else round(value / q) * q
