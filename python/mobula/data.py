@@ -82,6 +82,7 @@ def read_csv(
     become null in every column. `types` is a schema or a dictionary such as `{"zip": str}`; a cell that does
     not fit makes a bad row. The columns in `keep_text` stay text. With `trim=True`, the spaces around a
     cell are dropped; by default they stay, with a note if each separator of a row is followed by one.
+    A file that is not UTF-8 is refused, unless it has a byte-order mark or `encoding` is stated.
 
         mobula.read_csv("sales/", separator=";", encoding="cp1251", missing=["", "-"], types={"count": int})
     """
