@@ -72,7 +72,7 @@ mod features {
         test_manual_runner test_mcp test_mistakes test_operating test_placement test_post_training
         test_ray test_ray_actors test_ray_command test_ray_data test_ray_data_files test_ray_data_stages
         test_ray_scheduling test_ray_tasks test_ray_train
-        test_ray_serve test_ray_tune test_ray_utilities test_released test_sweeps
+        test_ray_serve test_ray_tune test_ray_utilities test_sweeps
         test_research test_restart_limits test_served_classes test_served_types test_services_on_cluster test_serving
         test_s3_credentials test_shortcuts test_sql test_streams test_streams_declared test_streams_generated
         test_streams_failures test_streams_joins test_streams_kafka test_streams_keys test_streams_nodes test_streams_undo

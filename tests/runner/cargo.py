@@ -39,21 +39,21 @@ def use_lean_builds() -> None:
         os.environ.setdefault("OPENSSL_NO_VENDOR", "1")
 
 
-def build(tier: Tier, root: Path = ROOT) -> list[Program]:
+def build(tier: Tier) -> list[Program]:
     """Compiles the tests of a tier. Raises `CalledProcessError` if that fails."""
-    packages = json.loads(output("metadata", "--no-deps", "--format-version=1", root=root))["packages"]
+    packages = json.loads(output("metadata", "--no-deps", "--format-version=1"))["packages"]
     names = {package["id"]: package["name"] for package in packages}
     tested = [target_of(it["name"], target) for it in packages for target in it["targets"] if target["test"]]
     programs = []
     for selection in selections(tier, list(filter(tier.has_target, tested))):
         command, targets = ["test", "--locked", *selection], {}
-        lines = output(*command, "--no-run", "--message-format=json-render-diagnostics", root=root)
+        lines = output(*command, "--no-run", "--message-format=json-render-diagnostics")
         for message in map(json.loads, lines.splitlines()):
             if message.get("executable") and message["profile"]["test"]:
                 targets[message["executable"]] = target_of(names[message["package_id"]], message["target"])
-        programs += [Program(targets[path], path, *place) for path, *place in ways_to_start(command, root)]
+        programs += [Program(targets[path], path, *place) for path, *place in ways_to_start(command)]
     if tier.examples:
-        output("build", "--locked", *tier.flags, *(f"--example={name}" for name in tier.examples), root=root)
+        output("build", "--locked", *tier.flags, *(f"--example={name}" for name in tier.examples))
     return [program for program in programs if tier.has_target(program.target)]
 
 
@@ -74,14 +74,14 @@ def target_of(package: str, target: dict) -> Target:
     return Target(package, "lib" if kind.endswith("lib") else kind, target["name"])
 
 
-def ways_to_start(command: list[str], root: Path) -> list[list]:
+def ways_to_start(command: list[str]) -> list[list]:
     """Returns each program with the folder and the variables that Cargo would give it."""
     host = subprocess.check_output(["rustc", "--print", "host-tuple"], cwd=ROOT, text=True).strip()
     with tempfile.NamedTemporaryFile() as file:
         recorder = json.dumps([sys.executable, "-I", "-c", RECORDER, file.name])
-        output(*command, "--quiet", "--config", f"target.{host}.runner={recorder}", root=root)
+        output(*command, "--quiet", "--config", f"target.{host}.runner={recorder}")
         return [json.loads(line) for line in Path(file.name).read_text().splitlines()]
 
 
-def output(*arguments: str, root: Path = ROOT) -> str:
-    return subprocess.check_output(["cargo", *arguments], cwd=root, text=True)
+def output(*arguments: str) -> str:
+    return subprocess.check_output(["cargo", *arguments], cwd=ROOT, text=True)

@@ -42,7 +42,7 @@ def install(requirements: str, program: Path) -> None:
 
 def install_libraries() -> None:
     """Installs what the package and its tests depend on, but not the package itself."""
-    import tomllib  # The rest of the runner also works with Python 3.9, which lacks it.
+    import tomllib  # The rest of the runner also works with Python 3.10, which lacks it.
 
     create_environment()
     project = tomllib.loads((ROOT / "python/pyproject.toml").read_text())["project"]

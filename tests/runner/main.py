@@ -97,7 +97,7 @@ def build(tier: Tier) -> list[cargo.Program]:
     return programs
 
 
-def jobs_of(tier: Tier, programs: list[cargo.Program], root: Path = ROOT) -> list[Job]:
+def jobs_of(tier: Tier, programs: list[cargo.Program]) -> list[Job]:
     jobs, threads = [], f"--test-threads={THREADS_PER_JOB}"
     # The tests of pipelines and streams find their tools there.
     python = {"MOBULA_TEST_PYTHON": str(PYTHON), "PATH": f"{VENV / 'bin'}{os.pathsep}{os.environ['PATH']}"}
@@ -110,7 +110,7 @@ def jobs_of(tier: Tier, programs: list[cargo.Program], root: Path = ROOT) -> lis
             jobs.append(Job(target.job, [path, threads], folder, variables))
     if tier.has_doc_tests:
         command = ["cargo", "test", "--locked", *tier.flags, "--doc", "--", threads]
-        jobs.append(Job("documentation", command, str(root), {**os.environ, **python}))
+        jobs.append(Job("documentation", command, str(ROOT), {**os.environ, **python}))
     return jobs
 
 

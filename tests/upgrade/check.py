@@ -1,12 +1,11 @@
 #!/usr/bin/env python3
-"""Checks that this checkout's nodes form one cluster with the previous release, and refuse older nodes.
+"""Checks that this checkout's nodes form one cluster with the previous release.
 
 It compiles probe.rs and ledger.rs against each version. All nodes listen on loopback.
 """
 
 from __future__ import annotations
 
-import argparse
 import itertools
 import subprocess
 import sys
@@ -17,11 +16,12 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 
-from versions import CHECKOUT, PREVIOUS, TARGET, TOO_OLD, Version  # noqa: E402
+from versions import CHECKOUT, PREVIOUS, TARGET, Version  # noqa: E402
 
 HERE = Path(__file__).resolve().parent
 PATIENCE_S = 60
 CHILDREN = 20
+HOSTS = 3
 
 
 class Node:
@@ -48,23 +48,14 @@ class Node:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--old", type=Path, help="a probe that was built against a release")
-    parser.add_argument("--new", type=Path, help="a probe that was built against the checkout")
-    args = parser.parse_args()
-    releases = [] if args.old else [TOO_OLD, PREVIOUS]
-    probes = {it: build(Version(it)) for it in [*releases, *([] if args.new else [CHECKOUT])]}
-    probes.update({name: path for name, path in [(PREVIOUS, args.old), (CHECKOUT, args.new)] if path})
-    for first, other in itertools.permutations([PREVIOUS, CHECKOUT]):
+    probes = {name: build(Version(name)) for name in (PREVIOUS, CHECKOUT)}
+    for first, other in itertools.permutations(probes):
         with ExitStack() as stack:
             check(probes, first, other, stack)
     with ExitStack() as stack:
         check_retirement(probes, stack)
-    if releases:
-        with ExitStack() as stack:
-            check_refusal(probes, stack)
-        with ExitStack() as stack:
-            check_ledger(probes, stack)
+    with ExitStack() as stack:
+        check_ledger(probes, stack)
 
 
 def check(probes: dict[str, Path], first: str, other: str, stack: ExitStack) -> None:
@@ -100,10 +91,10 @@ def check(probes: dict[str, Path], first: str, other: str, stack: ExitStack) -> 
 
 
 def check_retirement(probes: dict[str, Path], stack: ExitStack) -> None:
-    """Four of eight nodes die one after the other, and are retired only when the old node is gone too."""
+    """Four of eight nodes die one after the other, and retiring them takes the votes of both versions."""
     cluster_key = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "cluster.key"
     nodes: list[Node] = []
-    for number, version in enumerate([CHECKOUT, CHECKOUT, CHECKOUT, PREVIOUS, *[CHECKOUT] * 4]):
+    for number, version in enumerate([CHECKOUT, PREVIOUS] * 4):
         seeds = [node.ask("address") for node in nodes[:1]]
         probe = [str(probes[version]), str(cluster_key), f"node-{number}", *seeds]
         nodes.append(Node(["env", "MOBULA_RETIRE_AFTER=0", *probe]))
@@ -112,34 +103,15 @@ def check_retirement(probes: dict[str, Path], stack: ExitStack) -> None:
         if len(nodes) > 4:
             nodes.pop().kill()
             nodes[0].expect("members", 4, PATIENCE_S)
-    # No event shows that nothing happens. A node looks for dead members once a second.
-    time.sleep(3)
-    nodes[0].expect("found early", "false")
-    for node in nodes:
+    # Founding a tree needs a majority, which four of eight are not.
+    for number, node in enumerate(nodes):
+        node.expect(f"found tree-{number}", "true", PATIENCE_S)
         node.expect("faults", 0)
-    nodes.pop().kill()
-    nodes[0].expect("found late", "true", PATIENCE_S)
-    print(f"ok: nothing is retired while a node of {PREVIOUS} is present")
-
-
-def check_refusal(probes: dict[str, Path], stack: ExitStack) -> None:
-    """A node that is too old stays out, while one that dials after it joins."""
-    cluster_key = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "cluster.key"
-    nodes: list[Node] = []
-    for version in (CHECKOUT, TOO_OLD, CHECKOUT):
-        seeds = [node.ask("address") for node in nodes[:1]]
-        nodes.append(Node([str(probes[version]), str(cluster_key), f"node-{len(nodes)}", *seeds]))
-        stack.callback(nodes[-1].kill)
-        nodes[-1].ask("address")
-    first, old, last = nodes
-    last.expect("members", 2, PATIENCE_S)
-    first.expect("members", 2, PATIENCE_S)
-    old.expect("members", 1)
-    print(f"ok: {TOO_OLD} is refused")
+    print(f"ok: dead members are retired by the votes of the checkout and of {PREVIOUS}")
 
 
 def check_ledger(probes: dict[str, Path], stack: ExitStack) -> None:
-    """Hosts of all versions are replaced one by one while a client writes, and then their types change."""
+    """The release's hosts are replaced one by one while a client writes, and then their types change."""
     cluster_key = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "cluster.key"
     hosts: list[Node] = []
 
@@ -153,8 +125,8 @@ def check_ledger(probes: dict[str, Path], stack: ExitStack) -> None:
         for host in hosts:
             host.expect("settled", f"Some({len(hosts)})", PATIENCE_S)
 
-    for version in (PREVIOUS, PREVIOUS, CHECKOUT):
-        hosts.append(start(version, "old"))
+    for _ in range(HOSTS):
+        hosts.append(start(PREVIOUS, "old"))
         settle()
     for host in hosts:
         host.expect("declare", "ok")
@@ -162,14 +134,16 @@ def check_ledger(probes: dict[str, Path], stack: ExitStack) -> None:
     client.expect("stored", "true", PATIENCE_S)
     client.expect("write", 15)
     deploys = [(CHECKOUT, "old"), (CHECKOUT, "new"), (CHECKOUT, "old"), (PREVIOUS, "old")]
+    numbers = itertools.count()
     for version, role in deploys:
-        for _ in range(3):
+        for _ in range(HOSTS):
             hosts.append(start(version, role))
             hosts[-1].expect("declare", "ok")
             settle()
             hosts.pop(0).expect("leave", "ok")
             settle()
             client.expect("stored", "true", PATIENCE_S)
+            client.expect(f"once {next(numbers)}", "ok")
         client.expect("failures", 0)
         print(f"ok: all hosts replaced by {version} with the {role} types; no call failed")
     client.expect("compare", [])

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs a Python program or a Rust file on the last release and on the checkout, and shows what differs.
+"""Runs a Python program or a Rust file on the previous release and on the checkout, and shows what differs.
 
 Each run begins in an empty folder, with its own `mobula` on PATH. Python has the libraries of `target/venv`.
 The exit code is 0 if both runs have ended with the same output, errors and exit code, and 1 otherwise.
@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 sys.dont_write_bytecode = True
 
-from versions import CHECKOUT, CRATES, PREVIOUS, TOO_OLD, Version  # noqa: E402
+from versions import CHECKOUT, CRATES, PREVIOUS, Version  # noqa: E402
 
 # isort: split
 from runner import run_command  # noqa: E402
@@ -41,23 +41,20 @@ class Outcome(NamedTuple):
 def main() -> int:
     arguments = parse_arguments()
     install_libraries()
-    old, new = (run(Version(name), arguments) for name in (arguments.release, CHECKOUT))
+    old, new = (run(Version(name), arguments) for name in (PREVIOUS, CHECKOUT))
     if old == new and not new.end.startswith("exit code"):
         print(*new.lines(), "-- nothing was compared", sep="\n")
         return 1
     if old == new:
-        print(*new.lines(), f"-- the same on {arguments.release} and on the checkout", sep="\n")
+        print(*new.lines(), f"-- the same on {PREVIOUS} and on the checkout", sep="\n")
         return 0
-    print(*difflib.unified_diff(old.lines(), new.lines(), arguments.release, CHECKOUT, lineterm=""), sep="\n")
-    print(f"-- {arguments.release} and the checkout differ")
+    print(*difflib.unified_diff(old.lines(), new.lines(), PREVIOUS, CHECKOUT, lineterm=""), sep="\n")
+    print(f"-- {PREVIOUS} and the checkout differ")
     return 1
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, epilog=f"A Rust file can use {', '.join(CRATES)}.")
-    parser.add_argument(
-        "--release", choices=[TOO_OLD, PREVIOUS], default=PREVIOUS, help=f"by default {PREVIOUS}"
-    )
     parser.add_argument("--timeout", type=float, default=300, help="the seconds for each run, by default 300")
     parser.add_argument("program", type=Path, help="a file whose name ends with .py or .rs")
     parser.add_argument("arguments", nargs=argparse.REMAINDER, help="the arguments of that program")

@@ -1,5 +1,5 @@
 //! A node of a ledger with supervised and keyed accounts, which answers commands on its standard input.
-//! `check.py` builds it against the checkout and against the releases.
+//! `check.py` builds it against the checkout and against the previous release.
 //!
 //! Its arguments are the file of the cluster key, its role (`old`, `new` or `client`), and addresses to join.
 
@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use mobula::net::ClusterKey;
-use mobula::node::NodeBuilder;
+use mobula::cluster::{ClusterKey, NodeBuilder};
+use mobula::keyed::call_once;
 use mobula::prelude::*;
 use mobula::supervision::SuperviseError;
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const CHILDREN: [&str; 3] = ["cash", "loans", "fees"];
 const KEYS: usize = 12;
 
-/// The new version has other types of messages, which releases could not read.
+/// The new version has other types of messages.
 macro_rules! version {
     ($version:ident: $number:ty, fields { $($field:tt)* }, variants { $($variant:tt)* }) => {
         mod $version {
@@ -58,10 +58,7 @@ macro_rules! version {
                 }
 
                 fn checkpoint(&self) -> Option<Result<bytes::Bytes, Fault>> {
-                    // The length and each entry take at most ten bytes.
-                    let mut buffer = vec![0; 10 * (1 + self.0.len())];
-                    let encoded = postcard::to_slice(&self.0, &mut buffer).map(|it| it.to_vec().into());
-                    Some(encoded.map_err(Fault::from))
+                    Some(postcard::to_vec(&self.0).map(Into::into).map_err(Fault::from))
                 }
             }
 
@@ -130,7 +127,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
                 node.stop().await;
                 "ok".into()
             }
-            _ => "unknown command".into(),
+            _ => match line.strip_prefix("once ") {
+                Some(last) => repeat_entries(&node, last.parse()?).await?,
+                None => "unknown command".into(),
+            },
         };
         writeln!(stdout(), "{answer}")?;
     }
@@ -156,11 +156,30 @@ async fn start() -> Result<(Node, Option<SupervisorSpec>), Box<dyn Error>> {
     Ok((node.start().await?, tree))
 }
 
+/// Sends the entries up to `last` with `call_once`. Those that were sent before must have no effect.
+async fn repeat_entries(node: &Node, last: u32) -> Result<String, Box<dyn Error>> {
+    for key in 0..KEYS {
+        let account = node.keyed::<Account>(format!("once-{key}"));
+        for number in 0..=last {
+            let entry = move |reply| LedgerMsg::Store(Entry { number }, reply);
+            call_once(&account, number.to_string(), entry).await?;
+        }
+        let books = account.call(LedgerMsg::Read).timeout(PATIENCE).await?;
+        if !books.iter().copied().eq(0..=u64::from(last)) {
+            return Ok(format!("{books:?}"));
+        }
+    }
+    Ok("ok".into())
+}
+
 /// Writes until the load is over. The account must then have each answered entry once, in order.
 async fn write(account: ActorRef<LedgerMsg>, load: Arc<Load>) -> Result<(), String> {
     let mut answered = Vec::new();
     for number in (0..).take_while(|_| !load.is_over.load(Ordering::SeqCst)) {
-        match account.call(|reply| LedgerMsg::Store(Entry { number }, reply)).within(PATIENCE).await
+        match account
+            .call(|reply| LedgerMsg::Store(Entry { number }, reply))
+            .timeout(PATIENCE)
+            .await
         {
             Ok(()) => answered.push(u64::from(number)),
             Err(error) => {
@@ -172,7 +191,7 @@ async fn write(account: ActorRef<LedgerMsg>, load: Arc<Load>) -> Result<(), Stri
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let books =
-        account.call(LedgerMsg::Read).within(PATIENCE).await.map_err(|it| it.to_string())?;
+        account.call(LedgerMsg::Read).timeout(PATIENCE).await.map_err(|it| it.to_string())?;
     let is_right = !answered.is_empty()
         && books.is_sorted_by(|one, next| one < next)
         && answered.iter().all(|it| books.contains(it));

@@ -1,5 +1,5 @@
 //! A node that answers commands on its standard input, one line each. `check.py` builds it against
-//! the checkout and against the releases, so it uses only what all of them have.
+//! the checkout and against the previous release, so it uses only what both have.
 //!
 //! Its arguments are the file of the cluster key, the name of the node, and addresses to join.
 
@@ -8,7 +8,7 @@ use std::io::{Write, stdout};
 use std::path::Path;
 use std::time::Duration;
 
-use mobula::net::ClusterKey;
+use mobula::cluster::ClusterKey;
 use mobula::prelude::*;
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
@@ -49,9 +49,7 @@ impl Actor for Counter {
     }
 
     fn checkpoint(&self) -> Option<Result<bytes::Bytes, Fault>> {
-        // The releases have postcard 1, whose `to_vec` is not that of postcard 2.
-        let encoded = postcard::to_slice(&self.0, &mut [0; 16]).map(|it| it.to_vec().into());
-        Some(encoded.map_err(Fault::from))
+        Some(postcard::to_vec(&self.0).map(Into::into).map_err(Fault::from))
     }
 }
 
@@ -80,7 +78,7 @@ async fn start() -> Result<Node, Box<dyn Error>> {
     }
     let peer = Identity::load(&key)?.peer_key();
     let certificate = ClusterKey::load(cluster)?.admit(peer, 60 * PATIENCE);
-    let node = Node::builder().identity(key).members(certificate).label(name).host::<Counter>();
+    let node = Node::builder().key_file(key).members(certificate).label(name).host::<Counter>();
     let node = node.config(mobula::node::NodeConfig::from_env()?);
     // Objects then cross the wire instead of being read in place.
     let node = node.store(StoreConfig::default().private());
@@ -102,7 +100,7 @@ async fn obey(node: &Node, trees: &mut Vec<Tree>, line: &str) -> Result<String, 
             let counter = node.spawn(on(name, 100_000)).await?;
             let object = node.put(vec![2; 1_000_000]).await?;
             let read = counter.call(|reply| CounterMsg::Read(object.clone(), reply));
-            format!("{:?}", read.within(PATIENCE).await?)
+            format!("{:?}", read.timeout(PATIENCE).await?)
         }
         ["supervise", name, count] => {
             let children = (0..count.parse()?).map(|number: u32| number.to_string());
@@ -111,7 +109,7 @@ async fn obey(node: &Node, trees: &mut Vec<Tree>, line: &str) -> Result<String, 
             trees.push(node.supervise(spec).await?);
             "ok".into()
         }
-        // This needs a majority, so it shows whether the dead are retired (RD-3).
+        // This needs a majority, so it shows whether the dead are retired.
         ["found", name] => {
             let founded = node.supervised(Counter::spec(String::new())).on_cluster(name).await;
             founded.is_ok().to_string()

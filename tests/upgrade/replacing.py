@@ -3,8 +3,8 @@
 
 Meanwhile a declared service answers and follows its declaration, a declared actor keeps its state and a
 detached one its large state, and scripts and the `mobula submit` of either release run tasks and jobs on each
-node. `mobula check` allows each deploy, but no rollback once a class has its keys in a journal. Run it with
-the Python of `target/venv`. All nodes listen on loopback.
+node. A keyed class switches to a journal beside a node of the other release, and `mobula check` then allows a
+rollback only with that journal. Run it with the Python of `target/venv`. All nodes listen on loopback.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from check import PATIENCE_S  # noqa: E402
 from versions import PREVIOUS, ROOT, Version  # noqa: E402
 
 NODES = 2
+JOURNAL = "--journal=keys.db"
 MODEL = """
 class Model:
     def __init__(self, deploy):
@@ -52,7 +53,7 @@ class Stock:
 """
 COUNT = """
 import os, sys, mobula
-mobula.init(sys.argv[1], key="client.key", certificate="client.cert")
+mobula.init(sys.argv[1], key_file="client.key", certificate="client.cert")
 
 @mobula.actor(name="till", detached=True)
 class Till:
@@ -71,7 +72,7 @@ print(*mobula.get([till.add.remote(), mobula.lookup("Stock").add.remote()], time
 GENERATE = """
 import sys, mobula.ray as ray
 from mobula.ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-ray.init(sys.argv[1], key="client.key", certificate="client.cert")
+ray.init(sys.argv[1], key_file="client.key", certificate="client.cert")
 
 @ray.remote(max_retries=1)
 def blocks():
@@ -83,15 +84,22 @@ for node in ray.nodes():
         there = blocks.options(scheduling_strategy=NodeAffinitySchedulingStrategy(node["NodeID"], soft=False))
         print([sum(ray.get(item, timeout=60)) >> 17 for item in there.remote()])
 """
-SWITCH = """
+# Its arguments are the address, where the class keeps its keys, and the ids of the calls.
+PAY = """
 import sys, mobula
-mobula.init(sys.argv[1], key="client.key", certificate="client.cert")
+mobula.init(sys.argv[1], key_file="client.key", certificate="client.cert")
 
-@mobula.actor(journal=True)
+@mobula.actor(journal=sys.argv[2] == "journal")
 class Cart:
-    pass
+    def __init__(self):
+        self.count = 0
 
-mobula.list_keys(Cart)
+    @mobula.stored
+    def pay(self):
+        self.count += 1
+        return self.count
+
+print(*(Cart.keyed("anna").pay.call_once(payment) for payment in sys.argv[3:]))
 """
 
 
@@ -177,6 +185,11 @@ class Cluster:
         )
         return done.returncode, [line for line in done.stdout.splitlines() if "keyed" in line]
 
+    def pay(self, release: Release, place: str, *payments: str) -> str:
+        """Returns the answer to each call of a keyed actor, whose class is in `memory` or a `journal`."""
+        words = ["-c", PAY, self.nodes[-1].address, place, *payments]
+        return self.run(release, *words, program=Path(sys.executable))
+
     def check(self, releases: list[Release]) -> None:
         self.deployed()
         for release in releases:
@@ -193,20 +206,37 @@ class Cluster:
 
 
 def check_deploys(old: Release, new: Release) -> None:
-    journal = "--journal=keys.db"
     with ExitStack() as stack:
         cluster = Cluster(stack, old)
         cluster.add(old, 0)
-        for flags in [], [journal]:
+        for flags in [], [JOURNAL]:
             expect("the check of an upgrade", cluster.rehearse(new, *flags), (0, []))
     with ExitStack() as stack:
         cluster = Cluster(stack, new)
-        cluster.add(new, 0, journal)
+        cluster.add(new, 0, JOURNAL)
         expect("the check of a rollback", cluster.rehearse(old), (0, []))
-        cluster.run(new, "-c", SWITCH, cluster.nodes[0].address, program=Path(sys.executable))
+        cluster.pay(new, "journal", "first")
+        expect("the check of a rollback after a switch", cluster.rehearse(old, JOURNAL), (0, []))
         lost = "lost: state of keyed Python classes in the journal: the new program does not keep it"
-        expect("the check of a rollback after a switch", cluster.rehearse(old), (1, [lost]))
-    print("ok: `mobula check` refuses only a rollback after a switch to the journal", flush=True)
+        expect("the check of a rollback without the journal", cluster.rehearse(old), (1, [lost]))
+    print("ok: `mobula check` refuses only a rollback that lacks the journal of a keyed class", flush=True)
+
+
+def check_switch(keeper: Release, other: Release) -> None:
+    """A key moves into the journal of one release beside a node of the other, and survives a full stop."""
+    with ExitStack() as stack:
+        cluster = Cluster(stack, keeper)
+        cluster.add(keeper, 0, JOURNAL)
+        cluster.add(other, 0)
+        expect("a repeat in memory", cluster.pay(other, "memory", "first", "first"), "1 1")
+        expect("a repeat after the switch", cluster.pay(other, "journal", "first", "second"), "1 2")
+        while cluster.nodes:
+            process = cluster.nodes.pop().process
+            process.kill()
+            process.wait()
+        cluster.add(other, 0, JOURNAL)
+        expect("a repeat after a full stop", cluster.pay(keeper, "journal", "second", "third"), "2 3")
+    print(f"ok: calls take effect once, and {other.name} opens the keys of {keeper.name}", flush=True)
 
 
 def main() -> None:
@@ -216,6 +246,8 @@ def main() -> None:
     previous = Version(PREVIOUS)
     old = Release(PREVIOUS, previous.program, previous.root / "python")
     check_deploys(old, new)
+    check_switch(old, new)
+    check_switch(new, old)
     with ExitStack() as stack:
         cluster = Cluster(stack, old)
         for _ in range(NODES):

@@ -1,6 +1,6 @@
-"""The releases and the checkout, and how to run a user's program with each of them.
+"""The previous release and the checkout, and how to run a user's program with each of them.
 
-A release comes from the git history. It is built in the machine's cache, and therefore only once.
+The release comes from the git history. It is built in the machine's cache, and therefore only once.
 """
 
 from __future__ import annotations
@@ -18,24 +18,36 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from runner import ROOT, TARGET, cache, cargo
 from runner.install import PYTHON
 
-#: The releases that have tests for Python, with their commits, the oldest first.
-RELEASES = {"0.3.0": "b4abec05", "0.4.0": "2063adca", "0.5.0": "d1ff177f"}
-TOO_OLD, PREVIOUS = list(RELEASES)[-2:]
+PREVIOUS = "0.6.0"
+PREVIOUS_COMMIT = "d7c0f7a6"
 CHECKOUT = "checkout"
 #: What a Rust file can use.
-CRATES = ("bytes", "futures", "mobula", "postcard", "serde", "serde_json", "tempfile", "tokio", "tracing")
+CRATES = (
+    "bytes",
+    "futures",
+    "metrics_exporter_prometheus",
+    "mobula",
+    "postcard",
+    "serde",
+    "serde_json",
+    "tempfile",
+    "tokio",
+    "tracing",
+)
 
 
 @dataclass(frozen=True)
 class Version:
-    """A release or the checkout, with all features but `sql`. It is built when it is first used."""
+    """The previous release or the checkout. It is built when it is first used."""
 
     name: str
+    #: It has all other features in any case.
+    has_sql: bool = False
 
     @property
     def root(self) -> Path:
         """The folder with its source."""
-        return ROOT if self.name == CHECKOUT else cache.CACHE / "releases" / RELEASES[self.name]
+        return ROOT if self.name == CHECKOUT else cache.CACHE / "releases" / PREVIOUS_COMMIT
 
     @property
     def program(self) -> Path:
@@ -44,18 +56,25 @@ class Version:
 
     def compile(self, source: Path, program: Path) -> subprocess.CompletedProcess[str]:
         """Compiles a Rust file with a `main`. In a package of its own, it would compile Mobula again."""
-        command = ["rustc", "--edition=2024", "--cap-lints=allow", str(source), "-o", str(program)]
-        folders = {Path(file).parent for unit in self.units for file in unit.get("filenames", ())}
-        command += [f"-Ldependency={folder}" for folder in folders]
-        command += [f"-L{path}" for unit in self.units for path in unit.get("linked_paths", ())]
-        for name in CRATES:
-            builds = [
-                it for it in self.units if it.get("target", {}).get("name") == name and not is_command(it)
-            ]
-            # A macro may use another build of the same library, which has fewer features.
-            library = max(builds, key=lambda it: len(it["features"]))
-            command.append(f"--extern={name}={library['filenames'][0]}")
+        command = ["rustc", *self.compiler_flags(), "--cap-lints=allow", str(source), "-o", str(program)]
         return subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+
+    def compiler_flags(self) -> list[str]:
+        """Returns the flags with which rustc and rustdoc use its libraries, and see its features."""
+        folders = {Path(file).parent for unit in self.units for file in unit.get("filenames", ())}
+        return [
+            "--edition=2024",
+            *(f"-Ldependency={folder}" for folder in folders),
+            *(f"-L{path}" for unit in self.units for path in unit.get("linked_paths", ())),
+            *(f"--extern={name}={self.library(name)['filenames'][0]}" for name in CRATES),
+            *(f'--cfg=feature="{feature}"' for feature in self.library("mobula")["features"]),
+        ]
+
+    def library(self, name: str) -> dict:
+        named = [unit for unit in self.units if unit.get("target", {}).get("name") == name]
+        builds = [unit for unit in named if not is_command(unit)]
+        # A macro may use another build of the same library, which has fewer features.
+        return max(builds, key=lambda unit: len(unit["features"]))
 
     def create_environment(self, folder: Path) -> Path:
         """Creates an environment with its package, its command and the libraries of `target/venv`.
@@ -74,25 +93,26 @@ class Version:
         """Builds it, and returns Cargo's report on each library and program."""
         cargo.use_lean_builds()
         if self.name == CHECKOUT:
-            return build(ROOT, TARGET)
+            return build(ROOT, TARGET, self.has_sql)
         with cache.locked(self.root.with_suffix(".lock")):
             if not self.root.exists():
                 print(f"Building {self.name} once, in {self.root}", file=sys.stderr)
-                unpack(self.name, partial := self.root.with_suffix(".partial"))
+                unpack_previous(partial := self.root.with_suffix(".partial"))
                 partial.rename(self.root)
-            return build(self.root, self.root / "target")
+            return build(self.root, self.root / "target", self.has_sql)
 
 
-def unpack(release: str, folder: Path) -> None:
-    """Writes the files of a release into a folder."""
+def unpack_previous(folder: Path) -> None:
+    """Writes the files of the previous release into a folder."""
     folder.mkdir(parents=True, exist_ok=True)
-    archive = subprocess.check_output(["git", "archive", RELEASES[release]], cwd=ROOT)
+    archive = subprocess.check_output(["git", "archive", PREVIOUS_COMMIT], cwd=ROOT)
     subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
 
 
-def build(root: Path, target: Path) -> list[dict]:
+def build(root: Path, target: Path, has_sql: bool) -> list[dict]:
     """Uses the features of that version's own tests, so that it shares their libraries."""
-    ask = [sys.executable, "-B", "-c", "from runner import tiers; print(*tiers.ALL_BUT_SQL)"]
+    features = "EVERYTHING" if has_sql else "ALL_BUT_SQL"
+    ask = [sys.executable, "-B", "-c", f"from runner import tiers; print(*tiers.{features})"]
     flags = subprocess.check_output(ask, cwd=root / "tests", text=True).split()
     cache.restore(target)
     # With an example, Cargo also builds the dev-dependencies.
