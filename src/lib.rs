@@ -93,32 +93,28 @@
 //! [`Context`]: prelude::Context
 //! [`Spec`]: prelude::Spec
 
+pub mod actors;
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]
 pub mod fuzz;
+#[cfg(feature = "net")]
+pub mod net;
+pub mod node;
 
-pub use mobula_actors as actors;
 #[cfg(feature = "ractor")]
 pub use mobula_actors::guest;
-/// The crate `metrics` in the newer of the two versions whose recorders receive the metrics of a node; see
-/// [`actors::observe`].
+/// The crate `metrics`, whose recorder receives the metrics that [`actors::observe`] lists.
 pub use mobula_actors::metrics;
 pub use mobula_actors::{kind, protocol};
 #[cfg(feature = "pipelines")]
 pub use mobula_data as data;
 #[doc(inline)]
 pub use mobula_decisions::placement;
-/// Internals: no promise of stability.
-#[doc(hidden)]
-pub use mobula_decisions::{council, gossip, machine, sim};
 #[cfg(feature = "durable")]
 pub use mobula_durable as durable;
 #[cfg(feature = "keyed")]
 pub use mobula_keyed as keyed;
 pub use mobula_macros::actor;
-#[cfg(feature = "net")]
-pub use mobula_net as net;
-pub use mobula_node as node;
 pub use mobula_node::Node;
 #[cfg(feature = "net")]
 #[doc(inline)]
@@ -142,6 +138,12 @@ pub use mobula_supervision as supervision;
 pub use mobula_tasks as tasks;
 #[cfg(feature = "tasks")]
 pub use mobula_tasks::task;
+
+/// The seeded random numbers with which the examples make the same input on every machine.
+pub mod machine {
+    #[doc(inline)]
+    pub use mobula_decisions::machine::Rng;
+}
 
 /// What connects nodes to a cluster: keys and certificates, members, and what a node offers.
 ///

@@ -4,7 +4,7 @@
 //! go through a [`Carrier`](carrier::Carrier), and children are started by a
 //! [`Spawner`](spawner::Spawner).
 //!
-//! Programs use it as `mobula::actors` and find the most common types in `mobula::prelude`. A
+//! Programs use its public part as `mobula::actors`, and find the most common types in `mobula::prelude`. A
 //! `mobula::Node` contains an [`Engine`] and starts actors in the same way.
 //!
 //! ```

@@ -3,9 +3,10 @@
 use std::time::Instant;
 
 use futures::FutureExt;
-use mobula::node::{Drained, extension};
+use mobula::node::Drained;
 use mobula::prelude::*;
 use mobula::supervision::ChildState;
+use mobula_node::extension;
 
 use crate::puppet::{Gate, GateMsg, Make, Msg, Puppet, notes, shut_in};
 use crate::support::{AT_ONCE, PATIENCE, all_see, children_when, cluster, member, members};

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use mobula::net::{DialOutcome, Inbound, Lane, Link, Message, Net, NetConfig};
 use mobula::node::Standing;
 use mobula::node::limits::EPOCH_LEAP_MAX;
 use mobula::prelude::*;
+use mobula_net::{DialOutcome, Inbound, Lane, Link, Message, Net, NetConfig};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::puppet::{Msg, Puppet, puppet, shut_in};

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mobula::actors::id::{NodeId, PeerKey};
-use mobula::net::{DialOutcome, Inbound, Lane, Link, Message, Net, NetConfig, NetError};
+use mobula::net::NetError;
 use mobula::node::NodeError;
 use mobula::prelude::*;
+use mobula_net::{DialOutcome, Inbound, Lane, Link, Message, Net, NetConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};

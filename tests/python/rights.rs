@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use mobula::actors::carrier::Address;
 use mobula::actors::id::ActorId;
 use mobula::cluster::{Rights, Verb};
 use mobula::extension::{carrier, engine};
 use mobula::prelude::*;
 use mobula::testing::PATIENCE;
+use mobula_actors::carrier::Address;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::interop::Nodes;

@@ -4,10 +4,11 @@ use std::error::Error;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use mobula::actors::wire::stored;
-use mobula::actors::{DeviceLost, Engine};
+use mobula::actors::DeviceLost;
 use mobula::prelude::*;
 use mobula::testing::{PATIENCE, Program, SimulatedCluster, Simulation, eventually};
+use mobula_actors::Engine;
+use mobula_actors::wire::stored;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tracing::subscriber::DefaultGuard;
 

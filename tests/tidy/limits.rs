@@ -1,14 +1,14 @@
 //! Every public limit, read from the code.
 
 use mobula::actors::limits as actors;
-use mobula::council;
-use mobula::gossip::{self, Config};
 use mobula::net::Limits;
 use mobula::node::limits as node;
 use mobula::placement;
 use mobula::process::limits as process;
 use mobula::store;
 use mobula::supervision::limits as supervision;
+use mobula_decisions::council;
+use mobula_decisions::gossip::{self, Config};
 use mobula_tables::limits as tables;
 
 use crate::values::{bytes, count, time};
@@ -115,7 +115,7 @@ pub(crate) fn all() -> Vec<(&'static str, String)> {
         ("node::TREE_LOOK_TIMEOUT", time(node::TREE_LOOK_TIMEOUT)),
         ("node::MOVING_MAX", count(node::MOVING_MAX)),
         ("node::WAITED_BYTES_MAX", bytes(node::WAITED_BYTES_MAX)),
-        ("node::STOP_TIMEOUT", time(mobula::node::STOP_TIMEOUT)),
+        ("node::STOP_TIMEOUT", time(mobula_node::STOP_TIMEOUT)),
         ("store::SMALL_BYTES_MAX", bytes(store::SMALL_BYTES_MAX)),
         ("store::MEMORY_BYTES_DEFAULT", bytes(store::MEMORY_BYTES_DEFAULT as usize)),
         ("store::OBJECT_TIMEOUT_DEFAULT", time(store::OBJECT_TIMEOUT_DEFAULT)),

@@ -8,9 +8,10 @@ use std::error::Error;
 use std::io::Write;
 use std::time::Duration;
 
-use mobula::net::{Allowlist, Identity, parse_key};
+use mobula::net::{Allowlist, Identity};
 use mobula::node::{Node, NodeBuilder, OnFenced, Singleton};
 use mobula::prelude::*;
+use mobula_net::parse_key;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::task::JoinSet;
 

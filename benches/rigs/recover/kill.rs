@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
-use mobula::gossip::FLAPS_MAX;
 use mobula::prelude::*;
+use mobula_decisions::gossip::FLAPS_MAX;
 use serde_bytes::ByteBuf;
 use serde_json::json;
 

@@ -5,8 +5,8 @@ use std::time::SystemTime;
 
 use mobula::actors::id::NodeId;
 use mobula::net::Verb;
-use mobula::node::Service;
 use mobula::prelude::*;
+use mobula_node::Service;
 
 #[derive(Default)]
 pub struct Deaths(Mutex<Option<SystemTime>>);

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mobula::actors::id::{NodeId, PeerKey};
-use mobula::net::{
-    ClusterKey, DialOutcome, Identity, Inbound, Link, Message, Net, NetConfig, split_address,
-};
+use mobula::net::{ClusterKey, Identity};
+use mobula_net::{DialOutcome, Inbound, Link, Message, Net, NetConfig, split_address};
 use tokio::sync::Notify;
 
 use crate::Outcome;

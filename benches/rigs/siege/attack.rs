@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use mobula::actors::id::{NodeId, PeerKey};
-use mobula::net::{Allowlist, DialOutcome, Identity, Inbound, Link, Message, Net, NetConfig};
+use mobula::net::{Allowlist, Identity};
 use mobula::prelude::*;
+use mobula_net::{DialOutcome, Inbound, Link, Message, Net, NetConfig};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;

@@ -85,7 +85,7 @@ async fn main() -> ExitCode {
 
 async fn besiege(flags: &Flags) -> Result<bool, Box<dyn Error>> {
     let mut scene = Scene::new().await?;
-    let (target, _) = mobula::net::split_address(&scene.seed)?;
+    let (target, _) = mobula_net::split_address(&scene.seed)?;
     let (sort, dials, rate) = (Sort::Knock, flags.dials, flags.rate);
     let knocks = Attack { sort, dials, rate, at: scene.at, target };
     let seconds = u64::from(flags.dials.div_ceil(flags.rate.max(1)));

@@ -2,13 +2,13 @@
 
 use mobula::actors::demand::{Demand, PlaceStrategy};
 use mobula::actors::id::{ActorId, Epoch};
-use mobula::gossip::{Record, Row};
-use mobula::machine::{Rng, Time};
 use mobula::placement::{
     Attempt, Candidate, Capacity, Debits, Ledger, PLACED_WITHIN, Request, Step, Tags, Verdict,
     Where,
 };
-use mobula::sim::World;
+use mobula_decisions::gossip::{Record, Row};
+use mobula_decisions::machine::{Rng, Time};
+use mobula_decisions::sim::World;
 
 /// Actors that each node places.
 const PLACED_PER_NODE: u32 = 8;

@@ -6,8 +6,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use mobula::machine::Time;
-use mobula::sim::{Chaos, World};
+use mobula_decisions::machine::Time;
+use mobula_decisions::sim::{Chaos, World};
 use serde::Serialize;
 
 use crate::flags::Flags;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::{CommandFactory, Parser, ValueEnum, error::ErrorKind};
-use mobula::gossip::Config;
+use mobula_decisions::gossip::Config;
 
 const NODES_MAX: i64 = 20_000;
 const SEEDS_MAX: u64 = 1_000_000;

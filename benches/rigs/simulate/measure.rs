@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use mobula::gossip::{Event, Gossip};
-use mobula::machine::Time;
-use mobula::sim::{Seen, World};
+use mobula_decisions::gossip::{Event, Gossip};
+use mobula_decisions::machine::Time;
+use mobula_decisions::sim::{Seen, World};
 
 /// The largest value of a histogram; what is larger counts as this.
 const VALUE_MAX: u64 = 100_000_000;

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use mobula::sim::{GangLoad, Load};
+use mobula_decisions::sim::{GangLoad, Load};
 use serde::Serialize;
 
 use crate::flags::Flags;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use mobula::gossip::Record;
 use mobula::machine::Rng;
-use mobula::sim::World;
+use mobula_decisions::gossip::Record;
+use mobula_decisions::sim::World;
 
 use crate::balance::{self, Balance};
 use crate::flags::{Fault, Flags};
@@ -87,7 +87,7 @@ fn settle(world: &mut World, flags: &Flags) -> Result<f64, String> {
     }
     let nodes = flags.nodes as usize;
     while count(world, |gossip| gossip.living_count() == nodes) < nodes {
-        if world.now().since(mobula::machine::Time(0)) > SETTLE_MAX {
+        if world.now().since(mobula_decisions::machine::Time(0)) > SETTLE_MAX {
             return Err(format!("{nodes} nodes did not settle within {SETTLE_MAX:?}"));
         }
         world.run_for(LOOK);
@@ -100,7 +100,7 @@ struct Run {
     world: World,
     rng: Rng,
     period: Duration,
-    began: mobula::machine::Time,
+    began: mobula_decisions::machine::Time,
     bytes_before: u64,
     victims: BTreeSet<u32>,
     detection: Detection,

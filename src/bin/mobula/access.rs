@@ -9,10 +9,11 @@ use std::time::Duration;
 use clap::Args;
 use mobula::actors::id::PeerKey;
 use mobula::net::{
-    self, Caps, Certificate, CertificateError, ClusterKey, Identity, Invitation, Revocations,
-    Rights, Verb, parse_key,
+    Caps, Certificate, CertificateError, ClusterKey, Identity, Invitation, Revocations, Rights,
+    Verb,
 };
 use mobula_command::{Launched, STATE_DEFAULT, amount, local_address_towards, size};
+use mobula_net::parse_key;
 
 /// The longest lifetime of a certificate.
 const DAYS_MAX: i64 = 3_650;
@@ -228,12 +229,12 @@ pub(crate) fn grant(flags: &GrantArgs) -> Result<String, Box<dyn Error>> {
     let issuer = Identity::load(&flags.key).map_err(|error| at(&flags.key) + &error.to_string())?;
     let (peer, lifetime, rights) =
         (flags.peer, DAY.saturating_mul(flags.days), flags.may.rights()?);
-    let granted = match net::Grant::load(&flags.from) {
+    let granted = match mobula_net::Grant::load(&flags.from) {
         Ok(held) => held.narrow(&issuer, peer, lifetime, rights),
         Err(CertificateError::NoGrant) => {
             let own = Certificate::load(&flags.from);
             let own = own.map_err(|error| at(&flags.from) + &error.to_string())?;
-            net::Grant::issue(&issuer, &own, peer, lifetime, rights)
+            mobula_net::Grant::issue(&issuer, &own, peer, lifetime, rights)
         }
         Err(error) => Err(error),
     };
@@ -287,7 +288,7 @@ pub(crate) fn show(file: &Path) -> Result<String, Box<dyn Error>> {
     if let Ok(list) = Revocations::load(file) {
         return Ok(about_list(&list));
     }
-    if let Ok(granted) = net::Grant::load(file) {
+    if let Ok(granted) = mobula_net::Grant::load(file) {
         return Ok(about_grant(&granted));
     }
     let certificate = Certificate::load(file);
@@ -300,17 +301,20 @@ fn about(certificate: &Certificate) -> String {
         certificate.peer(),
         certificate.cluster(),
         certificate.serial(),
-        net::utc_date(certificate.expires_s()),
+        mobula_net::utc_date(certificate.expires_s()),
         certificate.rights(),
     )
 }
 
-fn about_grant(granted: &net::Grant) -> String {
+fn about_grant(granted: &mobula_net::Grant) -> String {
     let issuers: String = granted.issuers().map(|by| format!("given by {by:#}\n")).collect();
     let holder = granted.holder().map(|holder| format!("grant of {holder:#}\n"));
     let rights = granted.rights().map(|rights| format!("may ask: {rights}\n"));
-    let times =
-        format!("serial {}, expires at {}\n", granted.serial(), net::utc_date(granted.expires_s()));
+    let times = format!(
+        "serial {}, expires at {}\n",
+        granted.serial(),
+        mobula_net::utc_date(granted.expires_s())
+    );
     holder.unwrap_or_default() + &issuers + &times + &rights.unwrap_or_default()
 }
 

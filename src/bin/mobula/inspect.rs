@@ -6,9 +6,9 @@ use std::time::SystemTime;
 use clap::{ArgGroup, Args};
 use mobula::Node;
 use mobula::net::{Rights, Verb};
-use mobula::node::ActorState;
-use mobula::node::keys::{Directory, ReminderStatus};
 use mobula_command::{ConnectArgs, as_visitor, printable};
+use mobula_node::ActorState;
+use mobula_node::keys::{Directory, ReminderStatus};
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("actor").required(true).args(["tree", "keyed"])))]

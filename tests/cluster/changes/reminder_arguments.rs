@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mobula::actors::wire::{named, stored};
 use mobula::prelude::*;
 use mobula::testing::{Cluster, Program, eventually};
+use mobula_actors::wire::{named, stored};
 
 macro_rules! version {
     ($version:ident, $(#[$mark:meta])* $method:ident($($name:ident: $ty:ty),*), $message:expr) => {
@@ -73,7 +73,7 @@ async fn they_keep_their_values_when_a_deploy_reorders_or_renames_them() {
 /// Release 0.5.0 writes and reads a reminder as any other stored value.
 #[tokio::test]
 async fn they_are_read_by_their_position_from_and_by_the_previous_release() {
-    let engine = mobula::actors::Engine::new(0, tokio::runtime::Handle::current());
+    let engine = mobula_actors::Engine::new(0, tokio::runtime::Handle::current());
     let plain =
         stored::write_value(&engine, &old::PlanMsg::Charge(4_900, 2, "x".into()), Vec::new())
             .unwrap();

@@ -1,9 +1,9 @@
 //! Deploys that rename or reorder the arguments and methods of an actor.
 
-use mobula::actors::spawner::{Hosted, IntoSeed};
-use mobula::actors::wire::stored;
 use mobula::prelude::*;
 use mobula::testing::{Cluster, Program, eventually};
+use mobula_actors::spawner::{Hosted, IntoSeed};
+use mobula_actors::wire::stored;
 use tokio::sync::Semaphore;
 
 use super::PATIENCE;

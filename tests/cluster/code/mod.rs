@@ -7,11 +7,11 @@ mod paths;
 
 use std::fmt::Debug;
 
-use mobula::actors::spawner::Hosted;
 use mobula::actors::{Kind, Protocol};
 use mobula::cluster::{NodeBuilder, Rights, Verb};
 use mobula::prelude::*;
 use mobula::testing::{Cluster, PATIENCE, all_see, eventually};
+use mobula_actors::spawner::Hosted;
 
 use self::paths::{KINDS, LEASE, PROTOCOLS};
 use crate::support::ROOMY;

@@ -90,7 +90,7 @@ use old::TillMethods as _;
 /// AM-2.
 #[tokio::test]
 async fn the_order_of_the_methods_does_not_change_the_protocol() {
-    use mobula::actors::{Engine, wire::Schema};
+    use mobula_actors::{Engine, wire::Schema};
 
     let engine = Engine::new(1, tokio::runtime::Handle::current());
     let shapes = [

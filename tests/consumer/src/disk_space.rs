@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mobula::metrics::gauge;
 use mobula::net::Verb;
-use mobula::node::{Service, Standing, WeakNode};
+use mobula::node::{Extension, Standing, WeakNode};
 use mobula::prelude::*;
 
 #[derive(Serialize, Deserialize)]
@@ -44,7 +44,7 @@ impl DiskSpace {
     }
 }
 
-impl Service for DiskSpace {
+impl Extension for DiskSpace {
     type Msg = DiskSpaceMsg;
     type Status = Option<u64>;
 

@@ -6,10 +6,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use mobula::actors::id::{NodeId, PeerKey};
-use mobula::net::{
-    Allowlist, DialOutcome, Identity, Inbound, Lane, Link, Message, Net, NetConfig, Why,
-    split_address,
-};
+use mobula::net::{Allowlist, Identity};
+use mobula_net::{DialOutcome, Inbound, Lane, Link, Message, Net, NetConfig, Why, split_address};
 use rivals_harness::Outcome;
 use tokio::sync::{Notify, oneshot};
 
