@@ -9,4 +9,4 @@ pub use mobula_node::{
     RetainedState, RetireError, ShutdownError, Singleton, Standing, Status, StatusTable,
     StatusValue, StoreStatus, Stores, TreeLine, TreeStatus, Trees, Unplaced, WeakNode, limits,
 };
-pub use mobula_node::{NameEnd, NoNode, Node, Registration, Supervised};
+pub use mobula_node::{NameEnd, NoNode, Node, Registration, STOP_TIMEOUT, Supervised};

@@ -7,7 +7,7 @@
 
 use std::future::{pending, poll_fn};
 use std::mem::DropGuard;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 use std::thread;
 

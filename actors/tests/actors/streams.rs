@@ -199,7 +199,7 @@ async fn a_sender_hears_that_its_caller_has_gone() {
 async fn each_item_has_a_deadline() {
     let (scanners, _nodes) = here_and_there().await;
     for (target, _seen) in scanners {
-        let stream = target.stream(Scan::Keep).timeout(Duration::from_millis(20));
+        let stream = target.stream(Scan::Keep).item_timeout(Duration::from_millis(20));
         let late = StreamError::Lost(CallError::Unknown(Lost::Deadline));
         assert_eq!(all(stream).await, (vec![], Some(late)));
     }
@@ -219,7 +219,7 @@ async fn an_item_after_the_first_has_a_deadline_too() {
             Scan::Keep(out)
         })
     }
-    .timeout(Duration::from_millis(20));
+    .item_timeout(Duration::from_millis(20));
     assert!(next(&mut seen).await);
     assert_eq!(soon(stream.next()).await, Some(Ok(1)));
     let begun = tokio::time::Instant::now();

@@ -54,7 +54,7 @@ pub(super) struct Admission {
     pub(super) relays: Vec<Multiaddr>,
     /// The members that wait for their turn to be dialled through a relay, each at most once.
     circuits: VecDeque<PeerKey>,
-    out: VecDeque<ToSwarm<!>>,
+    out: VecDeque<ToSwarm<!, !>>,
 }
 
 struct Dial {

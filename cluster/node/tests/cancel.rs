@@ -82,7 +82,7 @@ impl Scene {
 
     /// Opens a stream, and uses up the replies that its request came with.
     async fn stream(&mut self, to: usize) -> (mobula_actors::ReplyStream<u8>, StreamSender<u8>) {
-        let mut stream = self.probe(0, to).await.stream(Msg::Stream).timeout(HOUR);
+        let mut stream = self.probe(0, to).await.stream(Msg::Stream).item_timeout(HOUR);
         let Msg::Stream(mut sender) = self.receive(stream.next()).await else { panic!("a call") };
         for item in 0..40 {
             sender.send(item).timeout(PATIENCE).await.unwrap();
