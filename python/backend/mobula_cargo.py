@@ -76,11 +76,6 @@ def arguments(names: set[str], users: Sequence[str]) -> list[str]:
     is_complete = names == FEATURES.keys()
     features = ["wheel"] if is_complete else sorted(it for name in names for it in FEATURES[name])
     flags = []
-    if sys.version_info < (3, 10) and "pipelines" in names:
-        # The last `datafusion` for this Python cannot join large tables, so the program gets its own. The
-        # profile `wheel` does not optimise the parts of Arrow with which it computes.
-        features = ["full"] if is_complete else [*features, "sql"]
-        flags += [] if _has_flag(users, "--profile", "--release") else ["--profile=release", "--strip"]
     if _cores() >= MANY_CORES and not _states_codegen_units(users):
         flags += [f"--config={table}.codegen-units={CODEGEN_UNITS}" for table in UNIT_TABLES]
     return [f"--features={','.join(features)}", *flags, *users]

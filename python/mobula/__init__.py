@@ -296,6 +296,7 @@ if TYPE_CHECKING:
     from .process import Answer, CallError, Device, Err, Ok, Ref, Rejected, Reply, Unknown, batched, serve
 else:
     _OF_PROCESS = "Actor Answer CallError Device Err Ok Ref Rejected Reply Unknown batched serve".split()
+    _ELSEWHERE = {"actor": "_actors.actors", "service": "_serving.calls"}
     _OF_DURABLE = (
         "AnswerTooLong Completion CutAnswer Fatal Flow OverBudget Queue StreamEvent Transaction".split()
     )
@@ -308,8 +309,9 @@ else:
 
         Actors of Rust programs thus need no cloudpickle, and scripts and their workers start sooner.
         """
-        if name == "service" and name in __all__:
-            return globals().setdefault(name, _import_module(f"{__name__}._serving.calls").service)
+        if name in _ELSEWHERE and name in __all__:
+            module = _import_module(f"{__name__}.{_ELSEWHERE[name]}")
+            return globals().setdefault(name, getattr(module, name))
         if name in __all__:
             is_durable = name in _OF_DURABLE or name.startswith(("Crash", "Entity", "Step", "Workflow"))
             parts = ["process"] if name in _OF_PROCESS else ["durable"] if is_durable else ["api", "data"]
@@ -323,7 +325,7 @@ else:
         return [*{*globals(), *__all__}]
 
     class _ActorModule(_ModuleType):
-        """`mobula.actor` is the decorator for classes. It also stays the module that has `Actor`."""
+        """Pickles of release 0.6.0 name the module of `Actor` where they mean the decorator `actor`."""
 
         def __call__(self, /, *args: Any, **options: Any) -> Any:
             from ._actors.actors import actor
@@ -334,8 +336,7 @@ else:
             """Functions that define actors refer to it, and cloudpickle knows only plain modules."""
             return _import_module, (self.__name__,)
 
-    actor = _sys.modules[Actor.__module__]
-    actor.__class__ = _ActorModule
+    _sys.modules[Actor.__module__].__class__ = _ActorModule
     if not _find_spec("cloudpickle"):
         __all__ = ["MobulaError", *_OF_PROCESS]
 

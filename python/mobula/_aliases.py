@@ -1,7 +1,7 @@
-"""Keeps the names that earlier releases had for the modules that moved, such as `mobula.tasks.driver`.
+"""Gives the modules of `_actors` and `_runtime` the names that they have in pickles, `mobula._tasks.NAME`.
 
-Pickles name the module of each class and function, and they pass between nodes of different releases. The
-modules that were in `_tasks` therefore still call themselves `mobula._tasks.NAME`.
+Stored states, recorded errors and the digests of code name the module of each class and function, so these
+names are a stored format.
 """
 
 from __future__ import annotations
@@ -13,11 +13,6 @@ from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 from typing import Any
 
-PROCESS = "actor answer arrays forms log loop node pack refs rights run segments values wire"
-TASKS = (
-    "actors calls concurrency driver environment errors frames functions memory objects options output "
-    "pickling raised session splice streams submit waiting worker"
-)
 ACTORS = (
     "actors concurrency groups handles key_host keyed monitors resident rust script_classes specs state "
     "supervisors timers"
@@ -32,18 +27,11 @@ PICKLED_AS = {
     **{f"mobula._actors.{name}": f"mobula._tasks.{name}" for name in ACTORS.split()},
     **{f"mobula._runtime.{name}": f"mobula._tasks.{name}" for name in RUNTIME.split()},
 }
-MOVED = {
-    **{old: new for new, old in PICKLED_AS.items()},
-    **{f"mobula.{name}": f"mobula._process.{name}" for name in PROCESS.split()},
-    **{f"mobula.tasks.{name}": f"mobula._tasks.{name}" for name in TASKS.split()},
-    "mobula.serving_methods": "mobula._serving.methods",
-    "mobula.tasks": "mobula._tasks",
-    "mobula.text": "mobula._text",
-}
+MOVED = {pickled: name for name, pickled in PICKLED_AS.items()}
 
 
 class Aliases:
-    """Finds an old name, and loads the very same module as the new name does."""
+    """Finds a module under the name of its file and under its name in pickles."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None

@@ -15,8 +15,6 @@ from typing import Any
 
 # The standard library, and this package if it runs from its sources.
 INSTALLED = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(__file__) + os.sep)
-# Python 3.9 lacks this list, which only saves time.
-STANDARD_NAMES = getattr(sys, "stdlib_module_names", ())
 
 AUTORELOAD = "IPython.extensions.autoreload"
 
@@ -67,7 +65,8 @@ def own_specs() -> list[tuple[str, Any]]:
 
 def find_own(name: str, path: Sequence[str] | None) -> str | None:
     """Returns the file that an import would read, if it is one of the user's."""
-    may_be_own = any(is_own(f"{folder}/.py") for folder in path) if path else name not in STANDARD_NAMES
+    is_standard = name in sys.stdlib_module_names
+    may_be_own = any(is_own(f"{folder}/.py") for folder in path) if path else not is_standard
     spec = PathFinder.find_spec(name, path) if may_be_own else None
     return spec.origin if spec and is_own(spec.origin) else None
 

@@ -14,12 +14,10 @@ from functools import partial
 from typing import Any
 
 from ._data import combining, lakes
-from ._data.combining import DATAFUSION_VERSION_MIN as DATAFUSION_VERSION_MIN
-from ._data.described import Attached, PipelineError, PipelineWarning, Stage
-from ._data.described import Function as Function
+from ._data.described import Attached, Function, PipelineError, PipelineWarning, Stage
 from ._data.display import Preview
 from ._data.pipeline import Pipeline, Report
-from ._data.running import Path as Path
+from ._data.running import Path
 from ._data.stages import listed, whole
 
 __all__ = [
@@ -109,7 +107,7 @@ def read_csv(
         "types": None if types is None else _attached_types(types),
     }
     if trim is not None:
-        # Nodes of an earlier release refuse an option that they do not know.
+        # Stored digests of code that uses a pipeline lack this option, unless it is set.
         options["trim"] = trim
     return _read("Csv", path, columns, options, keep_text)
 

@@ -43,9 +43,9 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        """The replicas of `mobula serve` need no cloudpickle. Earlier releases had their helpers here."""
+        """The replicas of `mobula serve` need no cloudpickle."""
         if name not in __all__:
-            return getattr(_replica, name)
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         module = "router" if name == "Router" else "deployment"
         return getattr(_import_module(f"mobula._serving.{module}"), name)
 

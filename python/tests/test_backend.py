@@ -29,7 +29,6 @@ class Build(unittest.TestCase):
         self.patch(mobula_cargo.platform, "system", lambda: "Linux")
         self.patch(mobula_build, "_compiles", lambda: True)
         self.set_cores(2)
-        self.set_python(3, 11)
 
     def patch(self, target, name, value):
         patched = mock.patch.object(target, name, value, create=True)
@@ -38,9 +37,6 @@ class Build(unittest.TestCase):
 
     def set_cores(self, count):
         self.patch(os, "sched_getaffinity", lambda _: range(count))
-
-    def set_python(self, *version):
-        self.patch(mobula_cargo, "sys", mock.Mock(version_info=version, exit=sys.exit))
 
     def add_program(self, name, script):
         (self.folder / name).write_text(f"#!/bin/sh\n{script}\n")
@@ -83,13 +79,6 @@ class Features(Build):
     def test_the_arguments_of_the_user_come_last(self):
         users = ["--locked", "--", "-C", "link-args=-a -b"]
         self.assertEqual(self.build({"features": "tasks"}, shlex.join(users)), [SMALLEST, *users])
-
-    def test_python_3_9_gets_datafusion_only_with_pipelines(self):
-        self.set_python(3, 9)
-        self.assertEqual(self.build(), ["--features=full", "--profile=release", "--strip"])
-        self.assertEqual(self.build(users="--profile dev"), ["--features=full", "--profile", "dev"])
-        self.assertRegex(self.build({"features": "pipelines"})[0], ",pipelines,.*sql$")
-        self.assertEqual(self.build({"features": "tasks"}), [SMALLEST])
 
     def test_all_names_together_are_the_feature_wheel(self):
         wheel = re.findall(r'"(.+?)"', re.search(r"(?ms)^wheel = \[(.*?)\]", MANIFEST)[1])

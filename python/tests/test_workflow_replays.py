@@ -143,7 +143,7 @@ class Replays(unittest.TestCase):
             self.assertEqual((crashed.steps, crashed.end), (first.steps, first.end), seed)
 
     def test_every_version_of_python_numbers_the_steps_of_these_programs_alike(self):
-        """The digest is that of Python 3.9 and 3.14. If it changes, stored workflows would get stuck."""
+        """The digest is the same in each Python. If it changes, stored workflows would get stuck."""
         steps = json.dumps([random_run(seed)[1].steps for seed in range(200)])
         self.assertEqual(hashlib.sha256(steps.encode()).hexdigest()[:16], "8023287d43ee75ff")
 

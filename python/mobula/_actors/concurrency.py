@@ -39,8 +39,6 @@ class Threads:
 class EventLoop:
     def __init__(self, count: int) -> None:
         self.loop = asyncio.new_event_loop()
-        # Python 3.9 binds a semaphore to the loop of the thread that creates it.
-        asyncio.set_event_loop(self.loop)
         self.turns = asyncio.Semaphore(count)
         threading.Thread(target=self.loop.run_forever, name="mobula-actor", daemon=True).start()
 

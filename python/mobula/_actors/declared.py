@@ -41,7 +41,7 @@ from .supervisors import NO_SUCH_ACTOR, Rules, lookup, start
 
 # The options that the supervisor and the handles keep.
 FIXED_OPTIONS = ("checkpoint", "concurrency", "period", "restarts", "retries")
-# The handles keep the first values of these, which nodes of the previous release compare.
+# A deploy may change these for the next run. The handles keep their first values.
 DEMANDS = ("cpus", "gpus", "labels", "memory", "priority", "resources", "spread")
 # These refer to something that belongs to one program or to one start of a node.
 REFUSED_OPTIONS = ("env", "within", "node", "prefer_node")
@@ -69,12 +69,9 @@ def declare(source: str, name: str, label: str) -> None:
             return
         # An actor without restarts and state has only one run, and so no next run with other demands.
         can_restart = not Rules.of(spec).is_temporary
-        changed = _compare(name, running, spec.terms, DEMANDS if can_restart else ())
-        if can_restart and not _declare_demands(name, spec) and changed:
-            raise MobulaError(
-                f"the actor {name} cannot get another value of {changed} while its supervisor is on a node "
-                "of the previous release: upgrade all nodes first, and change it in the next deploy"
-            )
+        _compare(name, running, spec.terms, DEMANDS if can_restart else ())
+        if can_restart:
+            _declare_demands(name, spec)
 
 
 @trial.ending_process()
@@ -271,15 +268,15 @@ def _only(handles: dict[str, ActorHandle]) -> ActorHandle:
     return next(iter(handles.values()))
 
 
-def _declare_demands(name: str, spec: ActorSpec) -> bool:
-    """Returns whether the supervisor can take them. Raises an exception if no node could hold the actor."""
+def _declare_demands(name: str, spec: ActorSpec) -> None:
+    """Raises an exception if no node could hold the actor."""
     session = current()
     plan = Submitter(Request.SPAWN, spec._code.name, spec._options, "actor").plan(session)
-    return bool(len(session.ask(Request.SPAWN, name.encode(), [plan]).answer()[0]))
+    session.ask(Request.SPAWN, name.encode(), [plan]).answer()
 
 
-def _compare(name: str, running: object, terms: dict[str, Any], free: tuple[str, ...]) -> str:
-    """Names the `free` terms that differ from the first terms, and raises an exception if any other does."""
+def _compare(name: str, running: object, terms: dict[str, Any], free: tuple[str, ...]) -> None:
+    """Raises an exception if a term that is not `free` differs from the first terms."""
     known = running._mobula_actor.declared_terms() if isinstance(running, ActorHandle) else None
     if known:
         source, _, defined = known["file"].rpartition(":")
@@ -292,7 +289,6 @@ def _compare(name: str, running: object, terms: dict[str, Any], free: tuple[str,
         raise MobulaError(
             f"the actor {name} runs {how}: take that change back, or replace the actor: {remedy}"
         )
-    return ", ".join(f"`{term}`" for term in changed)
 
 
 @trial.ending_process()

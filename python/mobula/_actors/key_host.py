@@ -54,9 +54,8 @@ class KeyHost:
 
         A call without a method only shows the state.
         """
-        _, name, constructor_args, *options = target
-        # Callers of earlier releases send fewer options.
-        expiry_ms, origin, is_once = options + [0, None, False][len(options) :]
+        # Callers of release 0.6.0 leave out the last option unless it is true.
+        _, name, constructor_args, expiry_ms, origin, *once = target
         if name is None:
             return state.shown(_construct(cls, constructor_args, saved, origin).instance) if saved else None
         constructed = self._take(key, saved, cls) or _construct(cls, constructor_args, saved, origin)
@@ -68,7 +67,7 @@ class KeyHost:
         except ActorExit:
             self.session.writer.send(frame(Request.KEY_STATE, number, argument=1))
             return None
-        if is_once:
+        if any(once):
             result = _as_answer(result, f"the result of {cls.__name__}.{name}")
         notes = {"module": origin} if origin else None
         saved = b"".join(state.save(constructed.instance, constructed.names, (), notes))

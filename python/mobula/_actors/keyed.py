@@ -122,8 +122,7 @@ class Keys:
         if self.has_journal or once:
             address += "\0" + json.dumps({"journal": self.name if self.has_journal else None, "once": once})
         stored_key = store(session, ([address.encode()], ()))
-        # Workers of release 0.5.0 take only two options, and get no call with an idempotency key.
-        options = *(self.expiry_ms or (0,)), self.origin, *((True,) if once else ())
+        options = *(self.expiry_ms or (0,)), self.origin, bool(once)
         target = digest, method, (key,) if self.takes_key else (), *options
         router = self._router(session, submitter)
         handle = submitter.submit(router, Mode.KEYED, target, args, kwargs, code, stored_key)

@@ -181,7 +181,6 @@ class Pipeline(Combining):
         listen: str | None = None,
         key_file: Path | None = None,
         certificate: Path | None = None,
-        key: Path | None = None,
     ) -> Report:
         """Runs the job, or continues it if the folder has a part of it. Raises `PipelineError` if it fails.
 
@@ -194,12 +193,11 @@ class Pipeline(Combining):
         `mobula node`. Otherwise, and with any argument from `gpus` on, the job has a node of its own.
         That offers the GPUs that it detects, or `gpus` of them, and shares the work with the nodes at
         `address` that run the same job.
-        `key` is an alias of `key_file`.
         """
         columns = listed(partition_by)
         earlier = dict(overwrite=overwrite, mix_versions=mix_versions, append=append, retry_bad=retry_bad)
         limits = dict(memory=memory, bad_rows_max=bad_rows_max, piece_rows=piece_rows, gpus=gpus)
-        node = dict(address=address, listen=listen, key_file=key_file, certificate=certificate, key=key)
+        node = dict(address=address, listen=listen, key_file=key_file, certificate=certificate)
         return self._write(
             folder, {"Partitioned": columns} if columns else "Parquet", {**earlier, **limits, **node}
         )

@@ -22,7 +22,7 @@ from .._platform import temporary_folder
 from .._runtime import features
 from .._runtime.driver import cluster_session
 from .._runtime.errors import MobulaError
-from .._runtime.node import OWN_GROUP, find_binary, one_key_file, why_missing
+from .._runtime.node import OWN_GROUP, find_binary, why_missing
 from .._runtime.options import parse_bytes
 from .._runtime.raised import with_sources
 from .._runtime.session import Session
@@ -49,18 +49,16 @@ class Options:
     listen: str | None = None
     key_file: Path | None = None
     certificate: Path | None = None
-    key: Path | None = None
 
     def node(self) -> dict[str, Any]:
-        key = one_key_file(self.key_file, self.key)
-        if (self.address or self.listen) and not (key and self.certificate):
+        if (self.address or self.listen) and not (self.key_file and self.certificate):
             raise ValueError("a cluster needs `key_file` and `certificate`: see `mobula admit --help`")
         address = [self.address] if isinstance(self.address, str) else list(self.address)
         return {
             "gpus": self.gpus,
             "address": address,
             "listen": self.listen,
-            "key": key,
+            "key": self.key_file,
             "certificate": self.certificate,
         }
 

@@ -11,11 +11,7 @@ from .._process.actor import Actor
 from .._process.run import serve
 from .._runtime.poison import end_if_poisoned
 from .calls import Caller, describe
-from .calls import place as place
-from .tables import as_column as as_column
-from .tables import as_table as as_table
-from .tables import encode as encode
-from .tables import pa
+from .tables import as_table, encode, pa
 
 # `{"Arrow": IPC stream}` or `{"Failed": reason}`.
 Batch = dict[str, Any]

@@ -105,10 +105,8 @@ def keys_of(kind: Any) -> dict[str, str]:
 @lru_cache(maxsize=1024)
 def hints_of(kind: Any) -> dict[str, Any]:
     """The annotations of a class. Raises `TypeError` if one names what does not exist."""
-    # Python 3.9 insists on the module of a class, which a pickle may not have imported.
-    has_modules = all(base.__module__ in sys.modules for base in kind.__mro__)
     try:
-        return get_type_hints(kind, None if has_modules else {})
+        return get_type_hints(kind)
     except NameError as error:
         remedy = "define or import it at the top of the module"
         raise TypeError(f"{kind.__name__} has a field of an unknown type ({error}): {remedy}") from None

@@ -11,7 +11,6 @@ import os
 from collections import deque
 from struct import Struct
 
-from .._platform import create_memory as create_memory
 from .._platform import fix_size, free_pages, memory
 from .pack import Extension
 from .wire import FREE, HEADER, SEGMENT, Violation, Wire
@@ -24,7 +23,7 @@ SEGMENTS_MAX = 256
 SEGMENT_BYTES_MIN = 1 << 20
 # A free segment that is larger gives its pages back.
 WARM_BYTES_MAX = 64 << 20
-# A payload that arrives is read, so its pages are mapped at once. Python before 3.10 has no name for that.
+# A payload that arrives is read, so its pages are mapped at once. Only Linux can do that.
 READ_AT_ONCE = mmap.MAP_SHARED | getattr(mmap, "MAP_POPULATE", 0)
 
 

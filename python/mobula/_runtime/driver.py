@@ -22,7 +22,7 @@ from .environment import Setup, pack_code, package_versions
 from .errors import MobulaError
 from .finding import Place, place_of
 from .frames import VERSION, Notice, Request, frame
-from .node import connect, one_key_file, start_node, using_key
+from .node import connect, start_node, using_key
 from .node import find_binary as find_binary
 from .notes import note
 from .options import checked_resources, parse_bytes
@@ -52,7 +52,6 @@ def init(
     spill: Path | None = None,
     env: Env | None = None,
     dashboard: bool | int = False,
-    key: Path | None = None,
     journal: Path | None = None,
     journal_key: Path | None = None,
 ) -> None:
@@ -71,27 +70,27 @@ def init(
     are sent. `cpus` is what the node itself offers: by default all cores, or none in a cluster. `gpus`
     replaces the number that it detects. Objects take up to `store_memory` (30 % of the host's), and then go
     to the folder `spill`. `dashboard` is True or a port. Raises `MobulaError` if the cluster does not answer
-    within 20 s. `key` is an alias of `key_file`.
+    within 20 s.
 
     With a `journal`, an SQLite file or a PostgreSQL URL, the node runs the workflows that have been declared
     so far, and continues the workflows that the journal has. `journal_key` is the file with the key that
     encrypts it.
     """
     declared.check_not_importing()
-    key = one_key_file(key_file, key)
     if env is not None and not isinstance(env, Env):
         raise TypeError(f"`env` must be a `mobula.Env`, not {env!r}")
-    has_own_node = any(it is not None for it in (cpus, gpus, resources, listen, key, certificate, journal))
+    own_options = cpus, gpus, resources, listen, key_file, certificate, journal
+    has_own_node = any(option is not None for option in own_options)
     if not address and not has_own_node and trial.join(partial(init, env=env)):
         return
     place = place_of(address, may_search=not has_own_node)
-    if place.seeds and (key is None or certificate is None):
+    if place.seeds and (key_file is None or certificate is None):
         raise ValueError("joining an address needs `key_file` and `certificate`, or use `mobula invite`")
     if journal is not None and place.is_cluster:
         raise ValueError("in a cluster, workflows run on its nodes: use `mobula node --journal --app`")
     if journal is None and journal_key is not None:
         raise ValueError("`journal_key` needs a `journal`")
-    named = {"key": key, "certificate": certificate, "listen": listen, "gpus": gpus, "spill": spill}
+    named = {"key": key_file, "certificate": certificate, "listen": listen, "gpus": gpus, "spill": spill}
     flags = [f"--{name}={value}" for name, value in named.items() if value is not None]
     flags += [f"--resource={name}={amount}" for name, amount in checked_resources(resources or {}).items()]
     flags += [f"--store-memory={parse_bytes(store_memory)}"] if store_memory else []
@@ -110,7 +109,7 @@ def init(
     with _starting, ExitStack() as held:
         if Session.current is not None:
             raise MobulaError("the node already runs: call `init` before the first task, or `shutdown` first")
-        held.enter_context(using_key(key))
+        held.enter_context(using_key(key_file))
         if place.socket:
             if store_memory or spill or dashboard:
                 note("this program uses a running node, whose own store and dashboard apply")

@@ -15,7 +15,7 @@ from importlib.util import resolve_name
 from pathlib import Path
 from types import CodeType
 
-from .._imported import STANDARD_NAMES, is_own
+from .._imported import is_own
 from . import pickling
 from .sources import Snapshot, Source
 
@@ -60,7 +60,8 @@ def _find(name: str, folders: Sequence[str]) -> ModuleSpec | None:
     if name in sys.modules:
         spec: ModuleSpec | None = getattr(sys.modules[name], "__dict__", {}).get("__spec__")
     else:
-        spec = None if name in STANDARD_NAMES else PathFinder.find_spec(name.rpartition(".")[2], folders)
+        is_standard = name in sys.stdlib_module_names
+        spec = None if is_standard else PathFinder.find_spec(name.rpartition(".")[2], folders)
     return spec if spec and (spec.origin is None or is_own(spec.origin)) else None
 
 

@@ -45,18 +45,11 @@ def start_node(
         "MOBULA_DASHBOARD": "0" if dashboard is True else str(dashboard or ""),
         **({} if journal is None else {"MOBULA_JOURNAL": os.fspath(journal)}),
     }
-    command = [find_binary(), "python", "--driver", f"--interpreter={sys.executable}", *flags]
+    command = [find_binary(), "python", "--driver", f"--python={sys.executable}", *flags]
     ours, theirs = socket.socketpair()
     with theirs:
         environment = {**os.environ, **variables}
         return ours, subprocess.Popen(command, stdin=theirs.fileno(), env=environment, **OWN_GROUP)
-
-
-def one_key_file(key_file: Path | None, key: Path | None) -> Path | None:
-    """Returns the argument `key_file`, or else its earlier name `key`."""
-    if key_file is not None and key is not None:
-        raise TypeError("`key` is an alias of `key_file`: pass only one of them")
-    return key if key_file is None else key_file
 
 
 @contextmanager

@@ -105,7 +105,7 @@ class Options(NamedTuple):
     journal: bool = False
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Workers of release 0.5.0 do not know the last field."""
+        """Stored digests of code that uses a task or an actor lack the last field, unless it is set."""
         return Options, tuple(self) if self.journal else self[:-1]
 
     def updated(self, allowed: frozenset[str], changes: Mapping[str, Any]) -> Options:

@@ -18,7 +18,7 @@ def send_pages(connection: socket.socket, data: memoryview) -> int:
     and the data may change.
     """
     data = data[: -2 * connection.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF)]
-    # ctypes gives only the address of writable buffers, and Python 3.9 cannot splice.
+    # ctypes gives only the address of writable buffers, and only Linux can splice.
     if not data or data.readonly or not hasattr(os, "splice"):
         return 0
     address, sent = ctypes.addressof(ctypes.c_char.from_buffer(data)), 0

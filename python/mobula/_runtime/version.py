@@ -25,6 +25,8 @@ PLAIN = frozenset({type(None), bool, int, float, complex, str})
 # `features/data/src/output/plan.rs` knows these words.
 WITH_IMPORTS = " with the imports "
 FORMERLY = ", in release 0.5.0 "
+# Stored digests have the module of `Actor` in the place of this function.
+ACTOR_DECORATOR = ("mobula._tasks.actors", "actor")
 # All threads share the limit, so a second thread would raise it further, and restore the raised one.
 _recursion_limit = threading.RLock()
 
@@ -86,6 +88,8 @@ class Digests:
     def of(self, value: Any) -> bytes:
         if type(value) in PLAIN:
             return digest([(hex(value) if type(value) is int else ascii(value)).encode()])
+        if type(value) is FunctionType and (value.__module__, value.__name__) == ACTOR_DECORATOR:
+            value = sys.modules["mobula._process.actor"]
         if id(value) not in self.known:
             # This is what a value that contains itself finds.
             self.known[id(value)] = (value, b"")

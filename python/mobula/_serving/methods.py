@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, Union, get_args, get_origin
 
 from .._runtime.annotations import signature_of
-from .marks import HttpError as HttpError
+from .marks import HttpError
 
 JSON_TYPES: dict[Any, str] = {
     str: "string",

@@ -15,9 +15,7 @@ from .._process.actor import Actor, batched
 from .._process.run import serve
 from . import openai
 from .answers import Answer, answer, answer_later, encode, failure, items_of, run_batch, stream_error
-from .answers import to_json as to_json
 from .files import WRONG_INTERFACE, ClassFile
-from .files import load as load
 from .marks import HttpError
 from .methods import Endpoint
 from .starting import Starter, instance_of

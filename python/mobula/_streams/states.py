@@ -110,7 +110,7 @@ def annotations_in(kinds: Iterable[Any], found: dict[type, dict[str, Any]]) -> d
     for kind in kinds:
         annotations_in(get_args(kind), found)
         for base in getattr(get_origin(kind) or kind, "__mro__", ()):
-            # Mobula's own annotations need no help, and Python 3.9 cannot evaluate them.
+            # Mobula's own annotations need no help.
             is_own = not base.__module__.startswith("mobula.") and not is_model(base)
             if is_own and base not in found and annotations_of(base):
                 hints = hints_of(base)

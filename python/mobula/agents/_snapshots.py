@@ -36,7 +36,7 @@ CONTAINERS = (list, deque, tuple, dict, set)
 BY_NAME = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
 # The objects of these packages are agents and clients, even where they are dataclasses.
 LIBRARIES = {
-    *getattr(sys, "stdlib_module_names", ()),
+    *sys.stdlib_module_names,
     *("agents", "anthropic", "anyio", "fastmcp", "httpx", "httpx2", "mcp", "mobula", "openai", "pydantic_ai"),
 } - {"__main__"}
 MISSING: Any = object()

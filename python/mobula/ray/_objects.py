@@ -135,7 +135,7 @@ def _reduce_small(array: Any) -> Any:
 
 
 def _read_only(data: bytes, dtype: Any, shape: tuple[int, ...], order: str) -> Any:
-    """Returns an aligned array, which is writable. Pickles of earlier releases need this name."""
+    """Returns an aligned array, which is writable. Stored pickles have this name."""
     numpy = import_module("numpy")
     room = numpy.empty(len(data) + pickling.ALIGNMENT, "u1")
     start = -room.__array_interface__["data"][0] % pickling.ALIGNMENT

@@ -136,9 +136,8 @@ def _lanes_of(limits: Mapping[str | None, int], is_async: bool) -> dict[str | No
     """Gives each concurrency group threads or an event loop of its own, so that none can block another."""
     from .._actors.concurrency import EventLoop, Threads
 
-    # On the thread of a running loop, Python 3.9 would bind the parts of a new loop to the running loop.
-    kind, maker = EventLoop if is_async else Threads, Threads(1)
-    return {name: maker.submit(partial(kind, limit)).result() for name, limit in limits.items()}
+    kind = EventLoop if is_async else Threads
+    return {name: kind(limit) for name, limit in limits.items()}
 
 
 def call_method(instance: Any, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:

@@ -66,7 +66,7 @@ class ActorDiedError(RayActorError):
 class ActorUnavailableError(ActorDiedError):
     """The call met a crash, and may have run. The actor may come back, and later calls wait for that.
 
-    Unlike Ray's, it is also an `ActorDiedError`, which programs for earlier releases catch here.
+    Unlike Ray's, it is also an `ActorDiedError`.
     """
 
 

@@ -25,7 +25,6 @@ from .._runtime.objects import ObjectRef
 from .._runtime.output import printer_pid, task_name
 from ._relay import Relay
 from ._worker import Start, forked
-from ._worker import Worker as Worker
 
 # The longest that a request to stop waits behind a poll.
 POLL_S = 0.1

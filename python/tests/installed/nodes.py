@@ -24,11 +24,12 @@ class Nodes(TestCase):
     def admit(self, name, *rights):
         peer = self.command("keygen", f"{name}.key")
         self.command("admit", peer, "--key=cluster.key", "--days=1", f"--out={name}.cert", *rights)
-        return {"key": self.folder / f"{name}.key", "certificate": self.folder / f"{name}.cert"}
+        return {"key_file": self.folder / f"{name}.key", "certificate": self.folder / f"{name}.cert"}
 
     def start(self, name, interpreter=sys.executable, arguments=("python",), cwd="/"):
-        flags = {**self.admit(name), "listen": "127.0.0.1:0", "cpus": 2, "label": name}
-        command = [find_binary(), *arguments, f"--interpreter={interpreter}"]
+        key, certificate = self.admit(name).values()
+        flags = {"key": key, "certificate": certificate, "listen": "127.0.0.1:0", "cpus": 2, "label": name}
+        command = [find_binary(), *arguments, f"--python={interpreter}"]
         command += [f"--{flag}={value}" for flag, value in flags.items()]
         command += [f"--join={address}" for address in self.addresses]
         node = subprocess.Popen(command, cwd=cwd, stdout=subprocess.PIPE, text=True)

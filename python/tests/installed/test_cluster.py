@@ -27,7 +27,8 @@ class Cluster(Nodes):
     def test_a_second_program_with_the_same_key_is_refused_until_the_first_has_ended(self):
         self.start("a")
         self.join("me")
-        source = f"import mobula; mobula.init({self.addresses[0]!r}, key='me.key', certificate='me.cert')"
+        address = self.addresses[0]
+        source = f"import mobula; mobula.init({address!r}, key_file='me.key', certificate='me.cert')"
         self.assertIn("another program is using the key", self.run_program(source).stderr)
         self.assertEqual(get(mobula.task(abs).remote(-1)), 1)
         mobula.shutdown()
@@ -46,7 +47,8 @@ class Cluster(Nodes):
         rates, pids = zip(*get([vat.options(labels=label).remote() for label in "ab"]))
         self.assertEqual(rates, (19, 19))
         self.admit("observer")
-        tasks = ["tasks", self.addresses[0], "--key=observer.key", "--certificate=observer.cert"]
+        keys = "--key=observer.key", "--certificate=observer.cert"
+        tasks = ["tasks", f"--address={self.addresses[0]}", *keys]
         eventually(lambda: "vat" in self.command(*tasks))
         nodes = json.loads(self.command(*tasks, "--json", "--timeout=60"))["nodes"]
         self.assertEqual([(t["name"], t["done"]) for node in nodes for t in node["tasks"]], [("vat", 2)])
@@ -75,7 +77,7 @@ class Cluster(Nodes):
             self.admit(f"{name}2", f"--may={VERBS}", f"--kinds={caller}")
             done = self.run_program(f"""
                 import contextlib, mobula
-                mobula.init("{self.addresses[0]}", key="{name}2.key", certificate="{name}2.cert")
+                mobula.init("{self.addresses[0]}", key_file="{name}2.key", certificate="{name}2.cert")
                 while True:
                     with contextlib.suppress(LookupError):
                         exit(mobula.get(mobula.lookup("{name}").pop.remote()))

@@ -22,7 +22,7 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
-from mobula.data_stage import as_column
+from mobula._data.tables import as_column
 
 
 def numbers(count):

@@ -84,13 +84,29 @@ class Programs(TestCase):
         self.assertIn("MobulaError: cannot spill to missing", self.run_program(program).stderr)
         self.assertIn("cargo install", self.run_program(program, MOBULA_BINARY="missing").stderr)
 
+    def test_what_a_stage_uses_of_mobula_keeps_its_stored_digest(self):
+        done = self.run_program("""
+            import mobula
+            from mobula._runtime.version import version_of
+            print(*map(version_of, [mobula.actor, mobula.task(abs), mobula.read_csv("/a.csv")]))
+        """)
+        # Release 0.6.0 has computed these.
+        self.assertEqual(done.stdout.split(), ["4847a057f086", "bd2edda32413", "7e23fa5d081d"], done.stderr)
+
+    def test_the_pickle_of_the_decorator_actor_by_release_0_6_0_opens(self):
+        done = self.run_program(r"""
+            import pickle
+            actor = pickle.loads(b"cimportlib\nimport_module\n(Vmobula._process.actor\ntR.")
+            print(type(actor(dict)).__name__)
+        """)
+        self.assertEqual(done.stdout, "ActorClass\n", done.stderr)
+
     def test_actors_of_rust_programs_need_no_cloudpickle(self):
         done = self.run_program("""
             import sys
             sys.modules["cloudpickle"] = None
             from mobula import *
-            import mobula.actor
-            from mobula.actor import Actor as Same
-            assert mobula.actor.Actor is Actor is Same and callable(mobula.actor)
+            from mobula.process import Actor as Same
+            assert Actor is Same
         """)
         self.assertEqual(done.returncode, 0, done.stderr)

@@ -163,7 +163,7 @@ class SharedCluster(TestCase):
     def test_a_job_and_its_tasks_have_the_locked_packages_the_folder_and_the_variables(self):
         wheel(self.cluster.folder, "3.0")
         (self.folder / "pyproject.toml").write_text(
-            "[project]\nname = 'app'\nversion = '1'\nrequires-python = '>=3.9'\ndependencies = ['greeting']"
+            "[project]\nname = 'app'\nversion = '1'\nrequires-python = '>=3.10'\ndependencies = ['greeting']"
         )
         (self.folder / "config.yaml").write_text("rate: 1")
         (self.folder / "train.py").write_text(

@@ -1,11 +1,9 @@
 """The files that `ray.data` reads and writes."""
 
-import datetime
 import logging
 import os
 import pickle
 from fractions import Fraction
-from unittest import mock
 from urllib.request import Request, urlopen
 
 import numpy as np
@@ -19,7 +17,7 @@ from support import TestCase
 
 
 class Files(TestCase):
-    def test_texts_get_rays_types_unless_a_setting_keeps_those_of_pipelines(self):
+    def test_texts_get_rays_types(self):
         for name in "year=2023/kind=007", "year=2024/kind=7":
             (self.folder / name).mkdir(parents=True)
             (self.folder / name / "a.csv").write_text("account,day\n00417,02/13/2024\n")
@@ -27,14 +25,8 @@ class Files(TestCase):
         os.chdir(self.folder)
         paths = ["year=2024/kind=7/a.csv", "year=2023/kind=007"]
         rays = data.read_csv(paths)
-        with mock.patch.object(data.DataContext.get_current(), "use_pipeline_readers", True):
-            earlier = data.read_csv(paths)
         os.chdir("year=2023")
         self.assertEqual(rays.take(1), [{"account": 417, "day": "02/13/2024", "year": "2024", "kind": "7"}])
-        cells = {"account": "00417", "day": datetime.date(2024, 2, 13)}
-        self.assertEqual(
-            earlier.take(), [{**cells, "year": 2024, "kind": "7"}, {**cells, "year": 2023, "kind": "007"}]
-        )
 
     def test_a_file_that_is_missing_or_left_out_is_reported(self):
         self.assertRaises(FileNotFoundError, data.read_json, self.folder / "a.json")

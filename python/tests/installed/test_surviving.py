@@ -150,7 +150,7 @@ class Surviving(Nodes):
         (self.folder / "prices.py").write_text("VAT = 19")
         source = f"""if True:
             import os, mobula, prices
-            mobula.init({self.addresses[0]!r}, key="creator.key", certificate="creator.cert",
+            mobula.init({self.addresses[0]!r}, key_file="creator.key", certificate="creator.cert",
                         env=mobula.Env(variables={{"MODE": "fast"}}))
 
             @mobula.actor(name="till", detached=True)
@@ -408,7 +408,7 @@ class Surviving(Nodes):
         self.admit("script")
         source = f"""
             import dataclasses, enum, mobula
-            mobula.init({self.addresses[0]!r}, key="script.key", certificate="script.cert")
+            mobula.init({self.addresses[0]!r}, key_file="script.key", certificate="script.cert")
             Size = enum.Enum("Size", "SMALL LARGE")
 
             @dataclasses.dataclass(frozen=True)

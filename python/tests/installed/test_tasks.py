@@ -115,7 +115,7 @@ class Tasks(WithNode):
                 mobula.get(ref, timeout=0.1)
             return "hang: 1 running" in text.getvalue()
 
-        with mock.patch("mobula.tasks.waiting.REPORT_INTERVAL_S", 0.01):
+        with mock.patch("mobula._runtime.waiting.REPORT_INTERVAL_S", 0.01):
             eventually(is_explained)
 
     def test_a_call_behind_a_constructor_is_not_said_to_lack_room(self):

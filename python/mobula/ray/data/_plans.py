@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import sys
 import time
-import warnings
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing
@@ -18,8 +17,6 @@ from functools import cached_property
 from itertools import chain, islice, takewhile
 from typing import Any
 
-from ... import api
-from ..._data.described import PipelineWarning
 from .._nodes import available_resources, cluster_resources
 from ._blocks import Block, even_lengths, merged, reblocked, runs
 from ._workers import Job, Pool, Stage, Step, Workers
@@ -108,11 +105,7 @@ class Run(ExitStack):
 
     @cached_property
     def resources(self) -> dict[str, float]:
-        resources = cluster_resources()
-        if api.status()["has_previous_release"]:
-            message = "the tasks of `ray.data` fail on nodes of the previous release: upgrade all nodes"
-            warnings.warn(message, PipelineWarning, stacklevel=2)
-        return resources
+        return cluster_resources()
 
     @cached_property
     def usable(self) -> dict[str, float]:

@@ -12,11 +12,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from ... import data
 from ..._data.tables import pa
 from .._missing import refuse
 from .._objects import get
-from . import _file_formats, _formats, _pipeline_readers
+from . import _file_formats, _formats
 from ._blocks import Block, even_lengths, slices
 from ._parquet import ParquetDatasource
 from ._plans import Plan
@@ -119,16 +118,12 @@ def read_parquet(paths: Any, *, columns: Sequence[str] | None = None, **options:
     `schema` gives the columns other types, and `filter` is an expression of pyarrow that chooses rows.
     """
     columns = None if columns is None else listed(columns)
-    if DataContext.get_current().use_pipeline_readers:
-        return _with_pipeline("read_parquet", data.read_parquet, paths, options, columns)
     own = columns, options.pop("schema", None), options.pop("filter", None)
     return _read(partial(ParquetDatasource, paths, *own), {"partitioning": HIVE, **options})
 
 
 def read_csv(paths: Any, **options: Any) -> Dataset:
     """Reads CSV files with pyarrow, and takes its `read_options`, `parse_options` and `convert_options`."""
-    if DataContext.get_current().use_pipeline_readers:
-        return _with_pipeline("read_csv", partial(data.read_csv, header=True), paths, options)
     own = _taken(options, "read_options", "parse_options", "convert_options")
     return _read(partial(_file_formats.CSVDatasource, paths, own), {"partitioning": HIVE, **options})
 
@@ -138,8 +133,6 @@ def read_json(paths: Any, *, lines: bool = False, **options: Any) -> Dataset:
 
     It uses pyarrow, and takes its `read_options` and `parse_options`. With `lines`, it uses pandas.
     """
-    if DataContext.get_current().use_pipeline_readers:
-        return _with_pipeline("read_json", data.read_json_lines, paths, options)
     if (own := _taken(options, "read_options", "parse_options")) and lines:
         raise ValueError("the options of pyarrow have no effect with `lines=True`: leave that out")
     source = partial(_file_formats.JSONDatasource, paths, {**own, "lines": lines})
@@ -189,12 +182,6 @@ def _read(datasource: Any, options: dict[str, Any]) -> Dataset:
     opening = options.pop("arrow_open_stream_args", None) or options.pop("arrow_open_file_args", None)
     pool_of(f"read_{datasource.func.__name__.removesuffix('Datasource').lower()}", options, BLOCK_OPTIONS)
     return read_datasource(datasource(open_stream_args=opening, **own), **options)
-
-
-def _with_pipeline(name: str, reader: Any, paths: Any, options: Any, columns: Any = None) -> Dataset:
-    pool_of(name, _taken(options, "ray_remote_args"))
-    rows = _pipeline_readers.read(reader, _listed(paths), columns)
-    return Dataset(lambda: rows, _blocks(name, options))
 
 
 def _of_tables(tables: Iterable[pa.Table]) -> Dataset:

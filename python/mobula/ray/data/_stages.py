@@ -224,9 +224,3 @@ def _strategy_of(concurrency: Any, is_class: bool) -> ActorPoolStrategy:
     if concurrency is not None and not isinstance(concurrency, int):
         raise ValueError(f"`concurrency` is a number, or a tuple of the least and the most: {concurrency!r}")
     return ActorPoolStrategy(size=concurrency) if is_class else TaskPoolStrategy(concurrency)
-
-
-def __getattr__(name: str) -> Any:
-    if name in ("_ForRows", "_ForBlocks"):
-        raise ImportError("the `ray.data` of a script of Mobula 0.5.0 cannot run here: upgrade its package")
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -88,8 +88,6 @@ class DataContext(_Settings):
     enable_arrow_backed_pandas_conversion = True
     #: With False, a value that Arrow cannot hold is an error instead of being pickled.
     enable_fallback_to_arrow_object_ext_type: bool | None = None
-    #: Whether CSV, JSON and the names of folders get the types that Mobula's pipelines give them.
-    use_pipeline_readers = False
 
     @classmethod
     def get_current(cls) -> DataContext:

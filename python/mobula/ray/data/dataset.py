@@ -15,7 +15,6 @@ from .._missing import getattr_of, lacks, refuse
 from . import _exchanges, _formats, _sources
 from ._blocks import Block, cut, even_lengths
 from ._joins import Join
-from ._pipeline_readers import blocks_of
 from ._plans import Given, Plan
 from ._results import Results
 from ._results import Schema as Schema
@@ -36,9 +35,7 @@ class Dataset(Results, Shortcuts):
     of an execution is a `mobula.data.PipelineError` too.
     """
 
-    def __init__(self, plan: Any, blocks: int | None = None, is_shardable: bool = False) -> None:
-        """Also takes a function that returns a pipeline. `is_shardable` has no effect."""
-        plan = plan if isinstance(plan, Plan) else Plan(partial(blocks_of, plan))
+    def __init__(self, plan: Plan, blocks: int | None = None) -> None:
         if blocks:
             plan = Plan(partial(_exchanges.repartitioned, blocks), (plan,))
         super().__init__(plan, DataContext.get_current().copy())
