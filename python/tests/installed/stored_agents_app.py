@@ -104,6 +104,27 @@ async def with_graph(flow: mobula.Flow) -> list[str]:
     return (await langgraph.run(graph, {"log": []}, thread="anna"))["log"]
 
 
+class Prices(TypedDict):
+    prices: dict[str, str]
+    label: str
+
+
+@mobula.workflow("stored.changes/1")
+async def with_change_in_place(flow: mobula.Flow) -> Prices:
+    """Has failed between its two nodes, since release 0.6.0."""
+
+    def reduce(state: Prices) -> None:
+        state["prices"]["tea"] = f"reduced by {mobula.__version__}"
+
+    def print_label(state: Prices) -> dict[str, str]:
+        if "PRINTER_IS_DOWN" in os.environ:
+            raise ConnectionError("the printer is down")
+        return {"label": state["prices"]["tea"]}
+
+    graph = StateGraph(Prices).add_sequence([reduce, print_label]).add_edge(START, "reduce")
+    return await langgraph.run(graph, {"prices": {"tea": "full"}, "label": ""}, retries=0)
+
+
 def wait_until_it_waits(run: mobula.WorkflowHandle[Any], text: str) -> None:
     eventually(lambda: (status := run.status()).status == "waiting" and text in status.reason)
 
@@ -111,9 +132,12 @@ def wait_until_it_waits(run: mobula.WorkflowHandle[Any], text: str) -> None:
 if __name__ == "__main__":
     with ExitStack() as stack:
         os.environ["OPENAI_BASE_URL"] = Model(None, stack.callback).url
+        os.environ["PRINTER_IS_DOWN"] = "yes"
         mobula.init(journal="agents.sqlite", cpus=1)
         for workflow in with_pydantic_ai, with_openai, with_rare_results:
             wait_until_it_waits(workflow.start("waiting"), '"go"')
         wait_until_it_waits(with_graph.start("first"), '"resume"')
         wait_until_it_waits(with_graph.start("second"), "anna")
+        failing = with_change_in_place.start("failed")
+        eventually(lambda: failing.status().status == "failed")
         mobula.shutdown()

@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import subprocess
 from base64 import b64decode
 from functools import cache
 from pathlib import Path
@@ -13,8 +14,9 @@ import skips
 from agents_model import Model
 from graph_support import load
 from mobula._durable.values import unpacked
+from mobula._runtime.driver import find_binary
 
-from support import PATIENCE_S, TestCase
+from support import PATIENCE_S, TestCase, eventually
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"
 VALUES = FIXTURES / "agent-values-1.json"
@@ -58,6 +60,23 @@ class Stored(TestCase):
 
 class StoredByTheFifthRelease(Stored):
     RELEASE = "0.5.0"
+
+
+class StoredByTheSixthRelease(Stored):
+    RELEASE = "0.6.0"
+
+    def test_a_failed_graph_is_retried_with_what_a_node_has_changed_in_place(self):
+        run = load_app().with_change_in_place.at("failed")
+        journal = shutil.copy(FIXTURES / "release-0.6.0/agents.sqlite", self.folder)
+        with patch.dict(os.environ, OPENAI_BASE_URL=Model(None, self.addCleanup).url):
+            mobula.init(journal=journal, cpus=1)
+        self.addCleanup(mobula.shutdown)
+        retry = [find_binary(), "flows", f"--journal={journal}", "retry", run.id]
+        subprocess.check_output(retry, timeout=PATIENCE_S)
+        eventually(lambda: run.status().status == "completed")
+        reduced = "reduced by 0.6.0"
+        self.assertEqual(run.result(PATIENCE_S), {"prices": {"tea": reduced}, "label": reduced})
+        self.assertEqual(run.info().warnings, [])
 
 
 class Values(TestCase):
