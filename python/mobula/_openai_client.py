@@ -1,21 +1,28 @@
 """The client for the chat completions of OpenAI's API, which `Pipeline.generate` and `flow.chat` share.
 
 The two repeat requests by different rules. A pipeline calls `complete`, which repeats only what has not run,
-since a row that has failed counts as bad. A workflow streams the answer with `post` and `chunks`, and leaves
-further attempts to its step, unless `is_refused_for_good`.
+since a row that has failed counts as bad. A workflow streams the answer, and leaves further attempts to its
+step, unless `is_refused_for_good`. httpx2 itself repeats nothing.
+
+httpx2 is imported at the first request. It is slow to import, and most processes ask no model.
 """
 
 from __future__ import annotations
 
 import json
-import threading
+import logging
+import ssl
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from email.utils import mktime_tz, parsedate_tz
-from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
+from functools import cache
 from time import monotonic, sleep, time
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlsplit
+
+if TYPE_CHECKING:
+    import httpx2
 
 # The statuses with which a server that has no room refuses a request before it has run.
 BUSY_STATUSES = (429, 503)
@@ -26,13 +33,15 @@ PAUSE_MAX_S = 5.0
 RETRY_AFTER_S_MAX = 3_600.0
 # Servers close idle connections, and a request that crossed such a close would count as lost.
 IDLE_MAX_S = 2.0
+# For a proxy, these would be its own machine.
+LOOPBACK_HOSTS = ("127.0.0.1", "::1", "localhost")
 
-# For each scheme and host, the connection that this thread keeps, and when it was last used.
-_kept = threading.local()
+_is_logged = ContextVar("mobula.is_logged", default=True)
+logging.getLogger("httpx2").addFilter(lambda _: _is_logged.get())
 
 
 class NoAnswer(Exception):
-    """The model has not answered in full. Each caller turns this into its own class of error."""
+    """The model has not answered in full. The caller turns this into its own class of error."""
 
 
 class ModelServer(NamedTuple):
@@ -40,57 +49,73 @@ class ModelServer(NamedTuple):
 
     url: str
     key: str | None
+    #: Whether a node of the cluster listens at `url`.
+    is_own: bool = False
 
-    def connection(self, timeout: float) -> HTTPConnection:
-        """Returns a connection that opens on first use."""
-        parts = urlsplit(self.url)
-        kind = HTTPSConnection if parts.scheme == "https" else HTTPConnection
-        return kind(parts.netloc.rpartition("@")[2], timeout=timeout)
+    @property
+    def may_use_proxy(self) -> bool:
+        """Whether variables such as `HTTPS_PROXY` and `NO_PROXY` apply."""
+        return not self.is_own and urlsplit(self.url).hostname not in LOOPBACK_HOSTS
 
-    def post(self, connection: HTTPConnection, body: bytes, affinity_key: str) -> HTTPResponse:
-        """Sends one request.
+    def request(self, body: bytes, affinity_key: str) -> dict[str, Any]:
+        """The arguments of httpx2 for one request.
 
         A pool of Mobula sends requests with the same affinity key to the same replica.
         """
         parts = urlsplit(self.url)
-        query = f"?{parts.query}" if parts.query else ""
-        headers = {"Content-Type": "application/json", "X-Affinity-Key": affinity_key}
+        # A password in the URL would take the place of the key.
+        host = parts.netloc.rpartition("@")[2]
+        url = parts._replace(netloc=host, path=f"{parts.path.rstrip('/')}/chat/completions").geturl()
+        # Compression would hold the pieces of an answer back.
+        headers = {"Accept-Encoding": "identity", "Content-Type": "application/json"}
+        headers["X-Affinity-Key"] = affinity_key
         if self.key:
             headers["Authorization"] = f"Bearer {self.key}"
-        connection.request("POST", f"{parts.path.rstrip('/')}/chat/completions{query}", body, headers)
-        return connection.getresponse()
+        return {"method": "POST", "url": url, "content": body, "headers": headers}
 
     def complete(self, body: bytes, timeout: float) -> Any:
         """Returns the JSON of a whole answer. It waits for up to `timeout` while the model has no room."""
+        import httpx2
+
         deadline = monotonic() + timeout
+        # Rows have no cache to return to, so an empty key lets each take the first free replica.
+        request = self.request(body, affinity_key="")
         while True:
-            response, text = self._exchange(body, timeout)
-            if response.status == 200:
-                return json.loads(text)
-            if response.status not in BUSY_STATUSES or monotonic() > deadline:
-                raise NoAnswer(f"{response.status}: {_error_message(text)}")
-            advice = retry_after(dict(response.getheaders()))
+            try:
+                with unlogged():
+                    response = _shared_client(self.may_use_proxy).request(**request, timeout=timeout)
+            except httpx2.RequestError as error:
+                raise NoAnswer(f"{self.url} has not answered: {error}") from None
+            if response.status_code == 200:
+                return json.loads(response.content)
+            if response.status_code not in BUSY_STATUSES or monotonic() > deadline:
+                raise NoAnswer(f"{response.status_code}: {_error_message(response.content)}")
+            advice = retry_after(response.headers)
             sleep(min(1.0 if advice is None else advice, PAUSE_MAX_S))
 
-    def _exchange(self, body: bytes, timeout: float) -> tuple[HTTPResponse, bytes]:
-        """Sends a request over the connection that this thread keeps, and reads the whole response."""
-        origin = "://".join(urlsplit(self.url)[:2])
-        connection, last_used = vars(_kept).pop(origin, (None, 0.0))
-        if connection is None:
-            connection = self.connection(timeout)
-        elif monotonic() - last_used > IDLE_MAX_S or connection.timeout != timeout:
-            # The next request opens it again.
-            connection.close()
-            connection.timeout = timeout
-        try:
-            # Rows have no cache to return to, so an empty key lets each take the first free replica.
-            response = self.post(connection, body, affinity_key="")
-            text = response.read()
-        except (OSError, HTTPException) as error:
-            connection.close()
-            raise NoAnswer(f"{self.url} has not answered: {error}") from None
-        vars(_kept)[origin] = connection, monotonic()
-        return response, text
+
+@contextmanager
+def unlogged() -> Iterator[None]:
+    """httpx2 would fill the node's log with a line for each request, whose URL may have a secret."""
+    token = _is_logged.set(False)
+    try:
+        yield
+    finally:
+        _is_logged.reset(token)
+
+
+@cache
+def tls_context() -> ssl.SSLContext:
+    """Each client would otherwise read the system's certificates anew."""
+    return ssl.create_default_context()
+
+
+@cache
+def _shared_client(may_use_proxy: bool) -> httpx2.Client:
+    import httpx2
+
+    limits = httpx2.Limits(max_connections=None, max_keepalive_connections=None, keepalive_expiry=IDLE_MAX_S)
+    return httpx2.Client(verify=tls_context(), trust_env=may_use_proxy, limits=limits)
 
 
 def locate(service: str) -> tuple[str, str]:
@@ -117,20 +142,6 @@ def retry_after(headers: Mapping[str, str]) -> float | None:
         if date := parsedate_tz(found.get("retry-after", "")):
             return min(max(mktime_tz(date) - time(), 0.0), RETRY_AFTER_S_MAX)
     return None
-
-
-def chunks(response: HTTPResponse) -> Iterator[dict[str, Any]]:
-    """Yields the JSON of each event of a streamed answer. Only a finish reason says that it is complete."""
-    for line in response:
-        name, _, data = line.strip().partition(b":")
-        if name not in (b"data", b"error"):
-            continue
-        if data.strip() == b"[DONE]":
-            return
-        chunk = json.loads(data)
-        if name == b"error" or chunk.get("error"):
-            raise NoAnswer(f"the model has failed while it answered: {chunk.get('error', chunk)}")
-        yield chunk
 
 
 def _error_message(text: bytes) -> str:

@@ -68,8 +68,9 @@ class Generate:
         }
 
     def _complete(self, body: bytes) -> Any:
+        server = ModelServer(self.endpoint.url, self.endpoint.key, is_own=bool(self.endpoint.service))
         try:
-            return ModelServer(self.endpoint.url, self.endpoint.key).complete(body, self.timeout)
+            return server.complete(body, self.timeout)
         except NoAnswer as error:
             raise ModelError(str(error)) from None
 

@@ -4,31 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import json
-import socket
-from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
-from http.client import HTTPConnection, HTTPException, HTTPResponse
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from .._errors import MobulaError
-from .._openai_client import ModelServer, NoAnswer, chunks, locate
-from .attempts import StepRun, current_step
+from .._openai_client import ModelServer, locate, tls_context, unlogged
 from .errors import Fatal
 from .providers import Failure, TextWriter, charge, check_finish, default_timeout, joined, most_tokens
 
 if TYPE_CHECKING:
+    import httpx2
+
     from ..llm import Model
 
-# The timeout of the step cannot interrupt a thread that is still connecting.
+# Once a connection stands, the timeout of the step is the only one.
 CONNECT_S_MAX = 60.0
 ERROR_BYTES_MAX = 2_000
 # What the text has besides the request: the template of a model may add a system prompt of its own.
 TEMPLATE_TOKENS = 64
 
-# The URL and the key under which this process reaches each pool.
-_entrances: dict[str, tuple[str, str]] = {}
+# How this process reaches each pool.
+_entrances: dict[str, ModelServer] = {}
 
 
 class ChatError(MobulaError):
@@ -83,45 +82,47 @@ class Chat:
         self.api_key, self.conversation = api_key, conversation
 
     async def complete(self) -> Completion:
-        run, sockets = current_step(), list[socket.socket]()
+        """A cancellation closes the connection, which frees the slot of the server."""
         try:
-            return await asyncio.to_thread(self._ask, run, sockets)
-        finally:
-            # After a cancellation, this stops the thread and frees the slot of the server.
-            for opened in sockets:
-                with suppress(OSError):
-                    opened.shutdown(socket.SHUT_RDWR)
+            import httpx2
 
-    def _ask(self, run: StepRun, sockets: list[socket.socket]) -> Completion:
+            server = await self._locate()
+            timeout = httpx2.Timeout(None, connect=CONNECT_S_MAX)
+            client = httpx2.AsyncClient(verify=tls_context(), trust_env=server.may_use_proxy, timeout=timeout)
+        except Exception:
+            Failure(is_free=True).report()
+            raise
+        try:
+            async with client:
+                with unlogged():
+                    return await self._ask(client, server)
+        except httpx2.RequestError as error:
+            _entrances.pop(self.server, None)
+            failure = Failure.of(error)
+            failure.report()
+            # The second class tells the step that the request may have arrived.
+            kind = ConnectionError if failure.is_free else ConnectionResetError
+            raise kind(f"{error.request.url.netloc.decode()} has not answered: {error!r}") from None
+
+    async def _locate(self) -> ModelServer:
+        if _is_url(self.server):
+            return ModelServer(self.server, self.api_key)
+        if self.server not in _entrances:
+            _entrances[self.server] = ModelServer(*await asyncio.to_thread(locate, self.server), is_own=True)
+        return _entrances[self.server]
+
+    async def _ask(self, client: httpx2.AsyncClient, server: ModelServer) -> Completion:
         body: bytes | None = self.body
         while body is not None:
-            server, connection = self._connect(run)
-            with closing(connection):
-                sockets.append(connection.sock)
-                run._check_running()
-                with server.post(connection, body, affinity_key=quote(self.conversation)) as response:
-                    if response.status == 200:
-                        return _read_answer(response)
-                    text = _text_of_error(response)
-            wants_other_limit = response.status == 400 and "max_completion_tokens" in text
+            async with client.stream(**server.request(body, quote(self.conversation))) as response:
+                if response.status_code == 200:
+                    return await _read_answer(response)
+                text = await _text_of_error(response)
+            wants_other_limit = response.status_code == 400 and "max_completion_tokens" in text
             body = _with_other_limit(body) if wants_other_limit else None
-        failure = Failure.of_status(response.status, dict(response.getheaders()))
+        failure = Failure.of_status(response.status_code, response.headers)
         failure.report()
-        raise (Fatal if failure.is_final else ChatError)(f"the model answered {response.status}: {text}")
-
-    def _connect(self, run: StepRun) -> tuple[ModelServer, HTTPConnection]:
-        try:
-            url, key = (self.server, self.api_key) if _is_url(self.server) else _entrance(self.server)
-            server = ModelServer(url, key)
-            connection = server.connection(CONNECT_S_MAX)
-            connection.connect()
-        except BaseException:
-            _entrances.pop(self.server, None)
-            run.spent("tokens", 0)
-            raise
-        # From here on, the timeout of the step is the only one.
-        connection.sock.settimeout(None)
-        return server, connection
+        raise (Fatal if failure.is_final else ChatError)(f"the model answered {response.status_code}: {text}")
 
 
 def _limit(max_tokens: int | None, max_completion_tokens: int | None) -> tuple[str, int]:
@@ -153,38 +154,44 @@ def _is_url(server: str) -> bool:
     return server.startswith(("http://", "https://"))
 
 
-def _entrance(pool: str) -> tuple[str, str]:
-    if (entrance := _entrances.get(pool)) is None:
-        entrance = _entrances[pool] = locate(pool)
-    return entrance
+async def _text_of_error(response: httpx2.Response) -> str:
+    import httpx2
+
+    # The status alone says what the request has cost.
+    with suppress(httpx2.RequestError):
+        return (await anext(response.aiter_bytes(ERROR_BYTES_MAX), b"")).decode(errors="replace")
+    return str(response.reason_phrase)
 
 
-def _text_of_error(response: HTTPResponse) -> str:
-    try:
-        return response.read(ERROR_BYTES_MAX).decode(errors="replace")
-    except (OSError, HTTPException):
-        # The status alone says what the request has cost.
-        return response.reason
+async def _chunks(response: httpx2.Response) -> AsyncIterator[dict[str, Any]]:
+    """Yields the JSON of each event of a streamed answer. Only a finish reason says that it is complete."""
+    import httpx2
+
+    with suppress(httpx2.RemoteProtocolError):
+        async for event in httpx2.EventSource(response, max_event_size=None):
+            if event.data.strip() == "[DONE]":
+                return
+            chunk = json.loads(event.data or "{}")
+            if chunk.get("error"):
+                raise ChatError(f"the model has failed while it answered: {chunk['error']}")
+            yield chunk
 
 
-def _read_answer(response: HTTPResponse) -> Completion:
-    if "text/event-stream" not in response.getheader("Content-Type", ""):
+async def _read_answer(response: httpx2.Response) -> Completion:
+    if "text/event-stream" not in response.headers.get("Content-Type", ""):
         raise Fatal("the server does not stream its answer: is this the base URL of OpenAI's API?")
     pieces, calls, usage, reason = [], dict[int, dict[str, Any]](), dict[str, Any](), ""
     writer = TextWriter()
-    try:
-        for chunk in chunks(response):
-            usage = chunk.get("usage") or usage
-            for choice in chunk.get("choices") or ():
-                delta = choice.get("delta") or {}
-                reason = choice.get("finish_reason") or reason
-                if text := delta.get("content"):
-                    pieces.append(text)
-                    writer.write(text)
-                for call in delta.get("tool_calls") or ():
-                    _add_to_call(calls, call)
-    except NoAnswer as error:
-        raise ChatError(str(error)) from None
+    async for chunk in _chunks(response):
+        usage = chunk.get("usage") or usage
+        for choice in chunk.get("choices") or ():
+            delta = choice.get("delta") or {}
+            reason = choice.get("finish_reason") or reason
+            if text := delta.get("content"):
+                pieces.append(text)
+                writer.write(text)
+            for call in delta.get("tool_calls") or ():
+                _add_to_call(calls, call)
     # Some servers report the usage so far with each piece, which is not the bill of a cut answer.
     check_finish(reason)
     counts = usage.get("prompt_tokens"), usage.get("completion_tokens")

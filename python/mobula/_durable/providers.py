@@ -35,7 +35,7 @@ AUDIO_CHARACTERS_PER_TOKEN = 16
 GATEWAY_TIMEOUTS = (504, 524)
 
 # The exceptions of httpx before it has sent a request, and the exceptions of httpx and others from then on.
-_NOT_SENT = ("ConnectError", "ConnectTimeout", "PoolTimeout", "UnsupportedProtocol")
+_NOT_SENT = ("ConnectError", "ConnectTimeout", "PoolTimeout", "ProxyError", "UnsupportedProtocol")
 _INTERRUPTED = ("ReadError", "WriteError", "RemoteProtocolError", "Timeout", "ReadTimeout", "WriteTimeout")
 
 

@@ -1,6 +1,7 @@
 """`flow.chat` and the policy for providers, against a provider that is unkind."""
 
 import json
+import os
 import socket
 import subprocess
 import tempfile
@@ -12,6 +13,7 @@ from email.utils import formatdate
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 
 import mobula
 from agents_model import Model
@@ -22,10 +24,16 @@ from mobula._durable.providers import Failure, ModelOptions
 from mobula._openai_client import ModelServer, NoAnswer, retry_after
 from mobula._runtime.driver import find_binary
 
-from support import PATIENCE_S
+from support import PATIENCE_S, TestCase
 
 ADVICE = "do not refund unless the manager agrees"
 QUICK = {"pauses": (0.01, 0.01)}
+# It leads to this machine, but Mobula takes it for another.
+OTHER_HOST = "127.1"
+
+
+def proxy_variables(port):
+    return {"http_proxy": f"http://127.0.0.1:{port}", "no_proxy": ""}
 
 
 class OnNode(unittest.TestCase):
@@ -34,7 +42,12 @@ class OnNode(unittest.TestCase):
         folder = tempfile.TemporaryDirectory()
         cls.addClassCleanup(folder.cleanup)
         cls.journal, cls.model = Path(folder.name, "chat.db"), Model(None, cls.addClassCleanup)
-        mobula.init(journal=cls.journal, cpus=1)
+        # Nobody listens at this proxy, so all tests show that loopback does without it.
+        proxy = socket.socket()
+        cls.addClassCleanup(proxy.close)
+        proxy.bind(("127.0.0.1", 0))
+        with mock.patch.dict(os.environ, proxy_variables(proxy.getsockname()[1])):
+            mobula.init(journal=cls.journal, cpus=1)
         cls.addClassCleanup(mobula.shutdown)
 
     def talk(self, *mishaps, say=ADVICE, **manners):
@@ -80,8 +93,26 @@ class OnNode(unittest.TestCase):
         with socket.socket() as closed:
             closed.bind(("127.0.0.1", 0))
             run = self.start(f"http://127.0.0.1:{closed.getsockname()[1]}/v1", retries=5)
-            self.assertRaisesRegex(mobula.WorkflowFailed, "ConnectionRefusedError", run.result, PATIENCE_S)
+            self.assertRaisesRegex(mobula.WorkflowFailed, "ConnectError", run.result, PATIENCE_S)
         self.assertEqual(self.used(run), 0)
+
+    def test_another_host_is_asked_through_the_proxy(self):
+        run = self.start((talk := self.talk()).url.replace("127.0.0.1", OTHER_HOST), retries=0)
+        self.assertRaisesRegex(mobula.WorkflowFailed, "ConnectError", run.result, PATIENCE_S)
+        self.assertEqual((talk.outcomes, self.used(run)), ([], 0))
+
+    def test_a_request_whose_connection_breaks_may_have_run(self):
+        run = self.start((talk := self.talk("reset")).url, retries=0)
+        self.assertRaisesRegex(mobula.WorkflowFailed, "ConnectionResetError", run.result, PATIENCE_S)
+        self.assertEqual(self.used(run), self.reservation(talk))
+
+    def test_only_a_line_feed_ends_an_event(self):
+        text = "one\u2028two\x85three"
+        self.assertEqual(self.start(self.talk(say=text).url).result(PATIENCE_S).text, text)
+
+    def test_a_password_in_the_url_is_not_sent(self):
+        self.start((talk := self.talk()).url.replace("//", "//anna:secret@")).result(PATIENCE_S)
+        self.assertNotIn("Authorization", talk.ledger[0].headers)
 
     def test_a_refusal_is_final_and_costs_nothing(self):
         run = self.start((talk := self.talk(400)).url)
@@ -201,13 +232,39 @@ class KeptConnections(BaseHTTPRequestHandler):
         self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body))
 
 
-class Pipelines(unittest.TestCase):
-    def test_each_request_has_the_query_of_the_base_url_and_its_own_timeout(self):
+class Pipelines(TestCase):
+    def setUp(self):
+        super().setUp()
         listener = ThreadingHTTPServer(("127.0.0.1", 0), KeptConnections)
         threading.Thread(target=listener.serve_forever, args=[0.01]).start()
         self.addCleanup(listener.server_close)
         self.addCleanup(listener.shutdown)
-        server = ModelServer(f"http://127.0.0.1:{listener.server_port}/v1?api-version=1", None)
+        self.port = listener.server_port
+
+    def test_only_the_servers_of_others_on_other_hosts_are_asked_through_the_proxy(self):
+        source = f"""
+            from mobula._data.generate import Endpoint, Generate
+            for host, service in ("{OTHER_HOST}", ""), ("{OTHER_HOST}", "pool"), ("127.0.0.1", ""):
+                endpoint = Endpoint(f"http://{{host}}:{self.port}/v1", "", service)
+                print(Generate(endpoint, "{{a}}", None, "b", {{}}, {PATIENCE_S})._complete(b"1"))
+        """
+        done = self.run_program(source, **proxy_variables(self.port))
+        # Only a proxy is told the whole URL.
+        path = "/v1/chat/completions"
+        expected = [f"http://{OTHER_HOST}:{self.port}{path}", path, path]
+        self.assertEqual(done.stdout.split(), expected, done.stderr)
+
+    def test_the_url_is_not_logged(self):
+        server = ModelServer(f"http://127.0.0.1:{self.port}/v1?key=secret", None)
+        with self.assertNoLogs(level="INFO"):
+            server.complete(b"{}", PATIENCE_S)
+
+    def test_a_program_that_asks_no_model_does_not_import_the_client(self):
+        done = self.run_program("import sys, mobula.durable, mobula.llm; print('httpx2' in sys.modules)")
+        self.assertEqual(done.stdout.strip(), "False", done.stderr)
+
+    def test_each_request_has_the_query_of_the_base_url_and_its_own_timeout(self):
+        server = ModelServer(f"http://127.0.0.1:{self.port}/v1?api-version=1", None)
         self.assertEqual(server.complete(b"{}", PATIENCE_S), "/v1/chat/completions?api-version=1")
         began = time.monotonic()
         self.assertRaisesRegex(NoAnswer, "timed out", server.complete, b"", 0.05)
