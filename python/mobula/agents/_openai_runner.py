@@ -156,6 +156,11 @@ class _Copies:
             return self._copies[id(agent)][1]
         if hasattr(agent, IS_COPY):
             return agent
+        if agent._lazy_config or agent.skills or agent.plugins:
+            self._run.refuse(
+                f"the skills, plugins or `Lazy` parts of the agent {agent.name!r}, which would be no steps",
+                "give it plain `instructions`, `tools` and `mcp_servers`",
+            )
         # `clone` would reset the settings that the SDK has chosen for the model.
         copied = copy.copy(agent)
         self._copies[id(agent)] = agent, copied
@@ -175,6 +180,7 @@ class _Copies:
 
         copied = copy.copy(handoff)
         copied.on_invoke_handoff = invoke
+        copied.target_agents = [self.of(target) for target in handoff.target_agents]
         if target := handoff._agent_ref and handoff._agent_ref():
             copied._agent_ref = weakref.ref(self.of(target))
         return copied

@@ -46,6 +46,19 @@ __all__ = ["MobulaDurability", "output_options"]
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
+# Histories of earlier versions of Pydantic AI lack these of its changes. All histories have the others.
+LATER_PATCHES = (
+    "pydantic_ai:accept_omitted_var_args",
+    "pydantic_ai:dynamic_prompts_after_resumed_calls",
+    "pydantic_ai:failed_token_count_is_failed_attempt",
+    "pydantic_ai:gate_catalog_tools_not_withdrawn",
+    "pydantic_ai:lowered_statement_estimate",
+    "pydantic_ai:skip_already_held_at_end",
+    "pydantic_ai:streamed_retry_unloads",
+    "pydantic_ai:text_output_waits_for_work",
+    "pydantic_ai:wrapper_instructions_in_lowered_block",
+)
+
 install_limits()
 install_meter()
 install_once()
@@ -194,6 +207,10 @@ class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
 
     def _build_mcp_toolset(self, toolset: Any) -> Any:
         return _watched(super()._build_mcp_toolset, toolset)
+
+    async def _patched(self, patch_id: str) -> bool:
+        flow = current_flow()
+        return flow is None or patch_id not in LATER_PATCHES or flow.patched(patch_id)
 
     def _rolls_up_child_workflow_usage(self) -> bool:
         return True

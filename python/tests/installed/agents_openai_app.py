@@ -236,6 +236,15 @@ async def with_streaming_helper(job):
     return await plain(job, agent_for(job, tools=[helper]))
 
 
+async def with_skill(job):
+    skill = agents.Skill("refunds", description="Explains refunds.", markdown="Be kind.")
+    return await plain(job, agent_for(job, skills=[skill]))
+
+
+async def with_lazy_tools(job):
+    return await plain(job, agent_for(job, tools=[agents.lazy(lambda: [pay])]))
+
+
 async def with_late_tool(job):
     class Hooks(agents.RunHooks):
         async def on_llm_end(self, context, agent, response):

@@ -3,9 +3,11 @@
 import asyncio
 import json
 import sys
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
+from unittest import mock
 
 import mobula
 import pydantic
@@ -369,3 +371,18 @@ async def with_limiter(job):
 
 async def with_own_limit(job):
     return await plain(job, max_concurrency=1, max_tool_concurrency=1)
+
+
+async def with_omitted_arguments(job):
+    """Pydantic AI 2.84 rejected a call that leaves out `*cents`, and asked for no patch."""
+
+    def total(*cents: int) -> str:
+        return note(job.folder, "total")
+
+    began = Path(job.folder, "began")
+    earlier = mock.patch.object(MobulaDurability, "_patched", mock.AsyncMock(return_value=False))
+    with nullcontext() if began.exists() else earlier:
+        answer = await plain(job, tools=[total])
+    began.touch()
+    await current_flow().signal("approved")
+    return answer

@@ -115,4 +115,6 @@ class OnNode(agents_cases.OnNode, Case):
         self.assert_stuck("`LocalShellTool`.*function tools", ["unused"], "with_shell")
         self.assert_stuck("`on_stream`", [[["delegate", {"input": "[]"}]], "unused"], "with_streaming_helper")
         self.assert_stuck("'late', which was added", [[["value", {"index": 0}]], "unused"], "with_late_tool")
+        for case in "with_skill", "with_lazy_tools":
+            self.assert_stuck("skills, plugins or `Lazy` parts of the agent 'clerk'", ["unused"], case)
         self.assertEqual(notes(self.folder), ["model-0", "model-0"])

@@ -68,6 +68,11 @@ class Crashes(agents_cases.Crashes, agents_cases.WithoutFramework, Case):
             test.run(check)
         return end.exception.args[0]
 
+    def test_a_change_of_pydantic_ai_applies_only_to_workflows_that_have_not_passed_it(self):
+        script = [[["total", {}]], "{}"]
+        self.assertIn("Field required", self.result_after_a_replay(script, "with_omitted_arguments"))
+        self.assertEqual(self.result_after_a_replay(script, "with_omitted_arguments"), "TOTAL")
+
     def test_a_replay_calls_no_output_function(self):
         result = self.result_after_a_replay([], "with_outputs")
         self.assertEqual(result, "[Receipt(cents=5), ('A', 'B'), {'CLOSE'}] 5")
