@@ -252,6 +252,15 @@ newest_python() {
     tests/run python
 }
 
+# Tasks and actors only, since several libraries of the other tests need a newer Python.
+oldest_python() {
+    has_micromamba oldest_python "Python 3.10" || return 0
+    local -x MOBULA_TEST_VENV=$target/environments/oldest
+    conda_install oldest python=3.10
+    "$target/conda/oldest/bin/python" -m venv "$MOBULA_TEST_VENV"
+    tests/run --only quick::
+}
+
 # All Python is linted, and the types of what is no test are checked, but for a few old scripts.
 python_lints() {
     pip_install ruff==0.17.8 mypy==2.5.0
