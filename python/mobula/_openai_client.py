@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import logging
 import ssl
+import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
@@ -36,6 +37,8 @@ IDLE_MAX_S = 2.0
 # For a proxy, these would be its own machine.
 LOOPBACK_HOSTS = ("127.0.0.1", "::1", "localhost")
 
+# Each thread has its own clients, since a request costs more for each connection in its pool.
+_of_thread = threading.local()
 _is_logged = ContextVar("mobula.is_logged", default=True)
 logging.getLogger("httpx2").addFilter(lambda _: _is_logged.get())
 
@@ -83,7 +86,7 @@ class ModelServer(NamedTuple):
         while True:
             try:
                 with unlogged():
-                    response = _shared_client(self.may_use_proxy).request(**request, timeout=timeout)
+                    response = _client(self.may_use_proxy).request(**request, timeout=timeout)
             except httpx2.RequestError as error:
                 raise NoAnswer(f"{self.url} has not answered: {error}") from None
             if response.status_code == 200:
@@ -110,12 +113,14 @@ def tls_context() -> ssl.SSLContext:
     return ssl.create_default_context()
 
 
-@cache
-def _shared_client(may_use_proxy: bool) -> httpx2.Client:
+def _client(may_use_proxy: bool) -> httpx2.Client:
     import httpx2
 
-    limits = httpx2.Limits(max_connections=None, max_keepalive_connections=None, keepalive_expiry=IDLE_MAX_S)
-    return httpx2.Client(verify=tls_context(), trust_env=may_use_proxy, limits=limits)
+    clients = vars(_of_thread).setdefault("clients", {})
+    if may_use_proxy not in clients:
+        limits = httpx2.Limits(keepalive_expiry=IDLE_MAX_S)
+        clients[may_use_proxy] = httpx2.Client(verify=tls_context(), trust_env=may_use_proxy, limits=limits)
+    return clients[may_use_proxy]
 
 
 def locate(service: str) -> tuple[str, str]:
