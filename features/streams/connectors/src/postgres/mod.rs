@@ -35,8 +35,8 @@ pub struct PostgresOutput {
     table: String,
     /// The columns by which rows are upserted. Without any, they are inserted.
     key: Option<Key>,
-    /// What the option `bytea` says, if it is stated.
-    bytea: Option<TextInBytea>,
+    /// What the option `bytea` says.
+    bytea: TextInBytea,
     timeout: Duration,
 }
 
@@ -50,8 +50,6 @@ struct PostgresWriter {
     round: i64,
     refused_item: Option<usize>,
     null_key: Option<String>,
-    /// Whether text in a column of bytes still calls for a warning if it could be Base64.
-    looks_for_base64: bool,
     warnings: Vec<String>,
 }
 
@@ -65,8 +63,13 @@ enum Checks {
 impl PostgresOutput {
     /// Describes the sink. The table is spelled as in SQL.
     pub fn new(url: &str, table: &str) -> Self {
-        let (key, bytea) = (None, None);
-        Self { url: url.into(), table: table.into(), key, bytea, timeout: TIMEOUT_DEFAULT }
+        Self {
+            url: url.into(),
+            table: table.into(),
+            key: None,
+            bytea: TextInBytea::Text,
+            timeout: TIMEOUT_DEFAULT,
+        }
     }
 }
 
@@ -85,8 +88,8 @@ impl Output for PostgresOutput {
             "primary_key" => self.key = flag(option, value)?.then_some(Key::Primary),
             "bytea" => {
                 self.bytea = match value {
-                    "text" => Some(TextInBytea::Text),
-                    "base64" => Some(TextInBytea::Base64),
+                    "text" => TextInBytea::Text,
+                    "base64" => TextInBytea::Base64,
                     _ => {
                         return Err(format!(
                             "the option `bytea` is `text` or `base64`, not {value:?}"
@@ -109,9 +112,7 @@ impl Output for PostgresOutput {
             let session = Session::connect(&self.url, self.timeout).await?;
             session.begin().await?;
             let columns = session.query(COLUMNS, &[&self.table]).await?;
-            let bytea = self.bytea.unwrap_or(TextInBytea::Text);
-            let table = PostgresTable::new(&columns, self.key.as_ref(), bytea)?;
-            let looks_for_base64 = self.bytea.is_none() && table.holds_bytes();
+            let table = PostgresTable::new(&columns, self.key.as_ref(), self.bytea)?;
             session.create_progress().await?;
             let claimed = session.query(CLAIM, &[stream, &self.table]).await?;
             let round: i64 = claimed.first().map_or(Ok(-1), |row| row.try_get(0))?;
@@ -127,7 +128,6 @@ impl Output for PostgresOutput {
                 round,
                 refused_item,
                 null_key: None,
-                looks_for_base64,
                 warnings: Vec::new(),
             }) as _)
         })
@@ -174,7 +174,6 @@ impl Writer for PostgresWriter {
                 return Err(self.blame(changes, refusal, Checks::Immediate).await);
             }
             self.round = round.try_into()?;
-            self.warn_of_base64(items);
             if standings.contains(&Standing::Retraction) && self.table.has_window_beside_key() {
                 self.warnings.push(format!(
                     "a late event has revised a window in {}, whose key has no `window_start`: unless another column of the key tells the windows apart, it has replaced the row of a later window",
@@ -199,21 +198,6 @@ impl Writer for PostgresWriter {
 }
 
 impl PostgresWriter {
-    /// Bytes become such text in JSON, and only the user knows which of the two is meant.
-    fn warn_of_base64(&mut self, items: &[Item]) {
-        if self.looks_for_base64
-            && let Some(column) = items.iter().find_map(|item| self.table.column_with_base64(item))
-        {
-            self.looks_for_base64 = false;
-            self.warnings.push(format!(
-                "the column `{column}` of {} has got text that could be Base64, and has stored its \
-                 characters: set the sink's option `bytea` to `base64` to decode such text, or to \
-                 `text` if this is right",
-                self.sink
-            ));
-        }
-    }
-
     async fn insert(&self, items: &[Change<'_>]) -> Result<Verdict, Fault> {
         let statements = match self.table.statements(items) {
             Ok(statements) => statements,

@@ -163,22 +163,6 @@ impl PostgresTable {
         self.key().map(|column| column.name.clone()).find(|name| has_null(&item.value, name))
     }
 
-    pub(super) fn holds_bytes(&self) -> bool {
-        self.columns.iter().any(|column| column.holds_bytes)
-    }
-
-    /// Returns a column of bytes for which the item has text that is valid Base64.
-    pub(super) fn column_with_base64(&self, item: &Item) -> Option<&str> {
-        let json = str::from_utf8(&item.value).ok()?;
-        let row = self.without_marks(json, &fields(json).ok()?);
-        fields(&row).ok()?.iter().find_map(|(name, value)| {
-            let column = self.column_of_bytes(name)?;
-            let mut strings = value.split('"').skip(1).step_by(2);
-            let is_base64 = |text: &str| !text.is_empty() && BASE64_STANDARD.decode(text).is_ok();
-            strings.any(is_base64).then_some(column.name.as_str())
-        })
-    }
-
     fn column_of_bytes(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|column| column.holds_bytes && column.name == name)
     }

@@ -116,30 +116,6 @@ async fn bytes_and_times_are_stored_as_such_in_every_type_of_their_kind() {
 }
 
 #[tokio::test]
-async fn text_that_could_be_base64_gets_one_warning_unless_the_option_says_what_it_is() {
-    let Some(db) = Database::with("CREATE TABLE t (one bytea, many bytea[], note text)") else {
-        return;
-    };
-    for (option, row, column) in [
-        (None, r#"{"one":"AQL/"}"#, Some("`one`")),
-        (None, r#"{"many":["no Base64","AQ=="]}"#, Some("`many`")),
-        (None, r#"{"one":"no Base64","many":["","\\x01",[1]],"note":"AQL/"}"#, None),
-        (None, "{\"one\":\r\"AQL/\"}", None),
-        (Some(("bytea", "text")), r#"{"one":"AQL/"}"#, None),
-        (Some(("bytea", "base64")), r#"{"one":"AQL/"}"#, None),
-    ] {
-        let mut writer = db.output(option.as_slice()).open(NAME).await.unwrap();
-        let last = writer.delivered().unwrap_or(0);
-        for round in [last + 1, last + 2] {
-            writer.write(round, &items(&[row])).await.unwrap();
-        }
-        let warnings = writer.take_warnings();
-        assert_eq!(warnings.len(), usize::from(column.is_some()), "{row}: {warnings:?}");
-        assert!(column.is_none_or(|it| warnings[0].contains(it)), "{warnings:?}");
-    }
-}
-
-#[tokio::test]
 async fn the_row_that_a_table_refuses_is_named() {
     let table = "CREATE TABLE t (k int UNIQUE, late int UNIQUE DEFERRABLE INITIALLY DEFERRED)";
     let Some(db) = Database::with(table) else { return };
