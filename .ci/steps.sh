@@ -61,7 +61,7 @@ lints() {
     check clippy "$@" --all-targets -- -D warnings
 }
 
-# As JSON, for the next step; the warnings are the same as for the pages. Naming an example selects the
+# JSON is several times faster to write than the pages, and has the same warnings. Naming an example selects the
 # features of the dev-dependencies, with which the lints have already checked all libraries.
 documents() {
     RUSTDOC=$PWD/.ci/rustdoc-json RUSTDOCFLAGS="-D warnings" \
