@@ -2,6 +2,7 @@
 
 mod check;
 mod operators;
+mod released;
 
 use std::path::Path;
 use std::time::Duration;
