@@ -17,6 +17,9 @@ pub struct Flags {
     /// write Parquet to the folder --out, by default `embeddings`. Needs the feature `data`
     #[arg(long, value_name = "NAME")]
     pub model: Option<String>,
+    /// The encoding of those files, such as cp1252, if it is not UTF-8 and has no byte-order mark
+    #[arg(long, value_name = "NAME", requires = "model")]
+    pub encoding: Option<String>,
     /// Where the vectors go, a JSON object a line; those that are there are not made again
     #[arg(long, value_name = "FILE", default_value = "embeddings.jsonl")]
     #[arg(default_value_if("model", ArgPredicate::IsPresent, "embeddings"))]

@@ -154,6 +154,7 @@ mod tests {
         let flags = Flags {
             folder: Some(folder.clone()),
             model: None,
+            encoding: None,
             out: folder.join("out.jsonl"),
             json: false,
         };

@@ -13,14 +13,17 @@ pub async fn run(flags: &Flags, model: &str) -> Result<Done, Fault> {
     let folder =
         flags.folder.clone().map_or_else(|| sample_folder(&flags.out, write_sample), Ok)?;
     let cores = std::thread::available_parallelism()?.get();
-    let job = Pipeline::text(folder)
+    let lines =
+        flags.encoding.as_deref().into_iter().fold(Pipeline::text(folder), Pipeline::encoding);
+    let job = lines
         .ask(1..=cores, Embedder::spec(model), EmbedderMsg::Embed)
         .named(model)
         .write_parquet(&flags.out);
-    Ok(Done::new(
-        job.run(&Node::local()).await?,
-        format!("The vectors are in {}", flags.out.display()),
-    ))
+    let report = job
+        .run(&Node::local())
+        .await
+        .map_err(|error| Fault::new(error.to_string().replace("`encoding`", "`--encoding`")))?;
+    Ok(Done::new(report, format!("The vectors are in {}", flags.out.display())))
 }
 
 fn write_sample(folder: &Path, random: &mut Rng) -> Result<(), Fault> {

@@ -118,16 +118,16 @@ fn refuse(code: u8, reason: impl std::fmt::Display) -> ExitCode {
 }
 
 /// Says on standard error how the file was understood.
-fn recorded(file: &Path, repeat: u64) -> Result<Input, InputError> {
-    let Ratings { events, notation } = csv_file::read(file)?;
+fn recorded(file: &Path, flags: &Flags) -> Result<Input, InputError> {
+    let Ratings { events, notation } = csv_file::read(file, flags.encoding)?;
     // Nobody may be there to read it.
     let _ = writeln!(std::io::stderr(), "{}: {notation}", file.display());
-    Input::recorded(events, file, repeat)
+    Input::recorded(events, file, flags.repeat)
 }
 
 fn input_of(flags: &Flags) -> Result<Input, InputError> {
     let input = match &flags.input {
-        Some(file) => recorded(file, flags.repeat),
+        Some(file) => recorded(file, flags),
         None => Input::generated(flags.seed, flags.events, flags.repeat),
     }?;
     match flags.chaos_events() {

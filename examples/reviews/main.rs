@@ -36,6 +36,9 @@ struct Flags {
     /// A folder with reviews*.csv (columns product, rating) and products*.csv (product, category), or
     /// with such files in .tsv, .jsonl or .parquet; by default they are generated
     folder: Option<PathBuf>,
+    /// The encoding of the text, such as cp1252, if it is not UTF-8 and has no byte-order mark
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<String>,
     /// The folder for the table; the chart is written beside it
     #[arg(long, value_name = "FOLDER", default_value = "ratings")]
     out: PathBuf,
@@ -56,11 +59,15 @@ async fn main() -> ExitCode {
 async fn run(flags: &Flags) -> Result<Done, Fault> {
     let folder =
         flags.folder.clone().map_or_else(|| sample_folder(&flags.out, write_sample), Ok)?;
-    let tables = ["reviews", "products"].map(|name| (name, table(&folder, name)));
+    let tables =
+        ["reviews", "products"].map(|name| (name, table(&folder, name, flags.encoding.as_deref())));
     let job = Pipeline::sql(QUERY, tables)
         .memory(u64::from(flags.memory) << 20)
         .write_parquet(&flags.out);
-    let report = job.run(&Node::local()).await?;
+    let report = job
+        .run(&Node::local())
+        .await
+        .map_err(|error| Fault::new(error.to_string().replace("`encoding`", "`--encoding`")))?;
     let (bars, chart) = (bars(&read_parquet(&flags.out).await?)?, flags.out.with_extension("svg"));
     draw(&bars, &chart)?;
     let lines: String =
@@ -69,17 +76,19 @@ async fn run(flags: &Flags) -> Result<Done, Fault> {
 }
 
 /// The files whose names start with `name`, in the format that the folder has.
-fn table(folder: &Path, name: &str) -> Pipeline {
+fn table(folder: &Path, name: &str, encoding: Option<&str>) -> Pipeline {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     let names: Vec<_> = files.filter_map(|file| file.file_name().into_string().ok()).collect();
     let has = |ending| names.iter().any(|file| file.starts_with(name) && file.ends_with(ending));
     if has(".parquet") {
-        Pipeline::parquet(folder.join(format!("{name}*.parquet")))
-    } else if has(".jsonl") {
+        return Pipeline::parquet(folder.join(format!("{name}*.parquet")));
+    }
+    let text = if has(".jsonl") {
         Pipeline::json_lines(folder.join(format!("{name}*.jsonl")))
     } else {
         Pipeline::csv(folder.join(format!("{name}*.[ct]sv")))
-    }
+    };
+    encoding.into_iter().fold(text, Pipeline::encoding)
 }
 
 fn bars(rows: &Batch) -> Result<Vec<(String, f64)>, Fault> {

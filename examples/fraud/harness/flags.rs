@@ -5,6 +5,7 @@
 use std::{num::NonZeroU64, path::PathBuf};
 
 use clap::{CommandFactory, Parser, Subcommand, error::ErrorKind};
+use mobula_tables::Encoding;
 
 use crate::input::EVENTS_MAX;
 
@@ -24,6 +25,9 @@ pub struct Flags {
     /// they are generated
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "events"])]
     pub input: Option<PathBuf>,
+    /// The encoding of that file, such as cp1252, if it is not UTF-8 and has no byte-order mark
+    #[arg(long, value_name = "NAME", requires = "input")]
+    pub encoding: Option<Encoding>,
     /// Seed of the generated ratings
     #[arg(long, value_name = "N", default_value_t = 7)]
     pub seed: u64,

@@ -8,7 +8,7 @@ use std::io::Read;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use mobula_tables::{Column, Row, Table, TableError};
+use mobula_tables::{Column, Encoding, Options, Row, Table, TableError};
 
 use crate::domain::event::Event;
 use crate::input::{EVENTS_MAX, InputError};
@@ -29,13 +29,13 @@ pub struct Ratings {
 }
 
 /// All the ratings of `file`.
-pub fn read(file: &Path) -> Result<Ratings, InputError> {
+pub fn read(file: &Path, encoding: Option<Encoding>) -> Result<Ratings, InputError> {
     let unreadable = |cause| InputError::Unreadable { file: file.to_path_buf(), cause };
-    parse(file, File::open(file).map_err(unreadable)?)
+    parse(file, File::open(file).map_err(unreadable)?, encoding)
 }
 
-fn parse(file: &Path, bytes: impl Read) -> Result<Ratings, InputError> {
-    ratings(bytes).map_err(|cause| {
+fn parse(file: &Path, bytes: impl Read, encoding: Option<Encoding>) -> Result<Ratings, InputError> {
+    ratings(bytes, encoding).map_err(|cause| {
         let file = file.to_path_buf();
         match cause {
             TableError::Unreadable(cause) => InputError::Unreadable { file, cause },
@@ -44,8 +44,10 @@ fn parse(file: &Path, bytes: impl Read) -> Result<Ratings, InputError> {
     })
 }
 
-fn ratings(bytes: impl Read) -> Result<Ratings, TableError> {
-    let mut table = Table::open(bytes, &columns())?;
+fn ratings(bytes: impl Read, encoding: Option<Encoding>) -> Result<Ratings, TableError> {
+    let mut options = Options::default();
+    options.encoding = encoding;
+    let mut table = Table::with_options(bytes, &columns(), &options)?;
     let (mut events, mut assumes_utc) = (Vec::new(), false);
     while let Some(row) = table.next_row()? {
         let time = row.cell(3).time()?;
@@ -110,7 +112,7 @@ mod tests {
     const CLEAN: &str = "source,target,rating,time\n6,2,4,1482605111.5\n2,6,-10,1482605112\n";
 
     fn parsed(text: impl AsRef<[u8]>) -> Result<Ratings, InputError> {
-        parse(Path::new("in.csv"), text.as_ref())
+        parse(Path::new("in.csv"), text.as_ref(), None)
     }
 
     fn refusal(text: impl AsRef<[u8]>) -> String {
@@ -120,7 +122,7 @@ mod tests {
     #[test]
     fn a_missing_file_and_a_folder_are_named() {
         for path in ["no-such-file.csv", "."] {
-            let said = read(Path::new(path)).unwrap_err().to_string();
+            let said = read(Path::new(path), None).unwrap_err().to_string();
             assert!(said.starts_with(&format!("cannot read {path}: ")), "{said}");
         }
     }
@@ -144,6 +146,15 @@ mod tests {
         ] {
             assert_eq!(parsed(&text).unwrap().events, events, "{text:?}");
         }
+    }
+
+    #[test]
+    fn another_encoding_than_utf_8_needs_its_flag() {
+        let text = b"source,target,rating,time,note\n6,2,4,1482605111,caf\xe9\n";
+        let said = refusal(text);
+        assert!(said.starts_with("in.csv: line 2: ") && said.contains("`--encoding`"), "{said}");
+        let read = parse(Path::new("in.csv"), &text[..], Some(Encoding::Windows1252)).unwrap();
+        assert_eq!(read.events[0].rating, 4);
     }
 
     #[test]

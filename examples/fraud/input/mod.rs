@@ -36,7 +36,7 @@ pub enum InputError {
         cause: io::Error,
     },
     /// The file has no ratings, or one that cannot be used.
-    #[error("{}: {cause}", file.display())]
+    #[error("{}: {}", file.display(), cause.to_string().replace("`encoding`", "`--encoding`"))]
     Refused {
         /// The file, as it was named.
         file: PathBuf,

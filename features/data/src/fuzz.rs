@@ -7,6 +7,7 @@ pub fn table(bytes: &[u8]) {
     for first_rules in [false, true] {
         let mut options = Options::default();
         options.first_rules = first_rules;
+        options.guesses_encoding = first_rules;
         let Ok(mut table) = Table::with_options(bytes, &[], &options) else { continue };
         loop {
             match table.next_row() {

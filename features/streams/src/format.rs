@@ -111,6 +111,10 @@ pub(crate) struct History {
     /// Whether a handler in Rust has ever failed, so that the stages log their calls.
     #[serde(default)]
     pub(crate) logs_calls: bool,
+    /// Whether it was begun without the guess of encodings. A release that guesses drops this, and rightly so,
+    /// since the stream may then have read files by that guess.
+    #[serde(default)]
+    pub(crate) strict_encoding: bool,
 }
 
 /// Where a source continues if it comes back into the definition.

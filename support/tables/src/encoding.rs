@@ -1,12 +1,15 @@
-//! From the bytes of a file to UTF-8, or to bytes whose encoding the rows tell.
+//! From bytes to text: in the encoding of a byte-order mark, in the stated one, or else in UTF-8.
 
 use std::fmt;
 use std::io::{self, Chain, Cursor, Read};
-use std::str::FromStr;
+use std::str::{FromStr, Utf8Error};
 
 use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use crate::error::TableError;
+use crate::guess::unmarked_utf16;
+use crate::marks::line_breaks;
+use crate::options::Options;
 
 /// How the characters of a file are stored.
 ///
@@ -27,7 +30,7 @@ pub enum Encoding {
     Utf16Be,
     /// The encoding of older Windows programs in Western Europe and America.
     Windows1252,
-    /// Another encoding that browsers know, by its name. These are never detected.
+    /// Another encoding that browsers know, by its name.
     Other(&'static str),
 }
 
@@ -50,15 +53,22 @@ impl FromStr for Encoding {
             other => other,
         };
         let find = |label: &str| encoding_rs::Encoding::for_label_no_replacement(label.as_bytes());
-        match find(label).or_else(|| find(name)) {
-            Some(found) if found == UTF_8 => Ok(Self::Utf8),
-            Some(found) if found == UTF_16LE => Ok(Self::Utf16Le),
-            Some(found) if found == UTF_16BE => Ok(Self::Utf16Be),
-            Some(found) if found == WINDOWS_1252 => Ok(Self::Windows1252),
-            Some(found) => Ok(Self::Other(found.name())),
-            None => Err(format!(
+        find(label).or_else(|| find(name)).map(Self::of).ok_or_else(|| {
+            format!(
                 "the encoding `{name}` is unknown; name one such as `windows-1251`, `shift_jis` or `macintosh`"
-            )),
+            )
+        })
+    }
+}
+
+impl Encoding {
+    fn of(found: &'static encoding_rs::Encoding) -> Self {
+        match found {
+            _ if found == UTF_8 => Self::Utf8,
+            _ if found == UTF_16LE => Self::Utf16Le,
+            _ if found == UTF_16BE => Self::Utf16Be,
+            _ if found == WINDOWS_1252 => Self::Windows1252,
+            _ => Self::Other(found.name()),
         }
     }
 }
@@ -75,7 +85,7 @@ impl fmt::Display for Encoding {
     }
 }
 
-/// As many bytes tell UTF-16 and what is no text.
+/// As many bytes tell what is no text.
 const SNIFFED_BYTES: u64 = 1_024;
 
 const AS_CSV: &str = "open it in the program that made it, and save the table as CSV";
@@ -106,10 +116,10 @@ pub(crate) enum Text<R> {
 }
 
 impl<R: Read> Text<R> {
-    /// The text, and its encoding if that is stated or the first bytes tell.
+    /// The text, and its encoding if that is stated or marked.
     pub(crate) fn open(
         mut bytes: R,
-        stated: Option<Encoding>,
+        options: &Options,
     ) -> Result<(Self, Option<Encoding>), TableError> {
         let mut start = Vec::new();
         bytes
@@ -117,8 +127,17 @@ impl<R: Read> Text<R> {
             .take(SNIFFED_BYTES)
             .read_to_end(&mut start)
             .map_err(TableError::Unreadable)?;
-        let (encoding, mark_bytes) = sniff(&start)?;
-        let encoding = if mark_bytes > 0 { encoding } else { stated.or(encoding) };
+        require_text(&start)?;
+        let (encoding, mark_bytes) = match encoding_rs::Encoding::for_bom(&start) {
+            Some((marked, length)) => (Some(Encoding::of(marked)), length as u64),
+            None if options.guesses_encoding => (options.encoding.or(unmarked_utf16(&start)), 0),
+            None => (options.encoding, 0),
+        };
+        if encoding.is_none() && !options.guesses_encoding && has_zero_in_first_line(&start) {
+            let expected =
+                "UTF-8; save the file as that, or set `encoding` to a name such as `utf-16le`";
+            return Err(TableError::at(1, expected, "zero bytes"));
+        }
         let mut start = Cursor::new(start);
         start.set_position(mark_bytes);
         let whole = start.chain(bytes);
@@ -155,32 +174,65 @@ impl<R: Read> Read for Text<R> {
     }
 }
 
-/// The encoding, if the start of a file tells it, and the length of the byte-order mark.
-fn sniff(start: &[u8]) -> Result<(Option<Encoding>, u64), TableError> {
-    if let Some((_, found, remedy)) = NOT_TEXT.iter().find(|(magic, ..)| start.starts_with(magic)) {
-        return Err(TableError::NotText { found, remedy });
+fn require_text(start: &[u8]) -> Result<(), TableError> {
+    // The digit is the level of compression.
+    if let [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A', b'Y', b'&', ..] = start {
+        return Err(TableError::NotText { found: "a bzip2 archive", remedy: UNPACK });
     }
-    Ok(match start {
-        // The digit is the level of compression.
-        [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A', b'Y', b'&', ..] => {
-            return Err(TableError::NotText { found: "a bzip2 archive", remedy: UNPACK });
-        }
-        [0xef, 0xbb, 0xbf, ..] => (Some(Encoding::Utf8), 3),
-        [0xff, 0xfe, ..] => (Some(Encoding::Utf16Le), 2),
-        [0xfe, 0xff, ..] => (Some(Encoding::Utf16Be), 2),
-        _ => (unmarked_utf16(start), 0),
-    })
+    match NOT_TEXT.iter().find(|(magic, ..)| start.starts_with(magic)) {
+        Some((_, found, remedy)) => Err(TableError::NotText { found, remedy }),
+        None => Ok(()),
+    }
 }
 
-/// Digits, separators and Latin letters have a zero byte in UTF-16, always on the same side.
-fn unmarked_utf16(start: &[u8]) -> Option<Encoding> {
-    let zeros = |side: usize| start.iter().skip(side).step_by(2).filter(|byte| **byte == 0).count();
-    let many = start.len() / 4;
-    match (zeros(0), zeros(1)) {
-        (0, low_first) if low_first > many => Some(Encoding::Utf16Le),
-        (high_first, 0) if high_first > many => Some(Encoding::Utf16Be),
-        _ => None,
+/// UTF-16 can be valid UTF-8, but has a zero byte before or after each line end.
+fn has_zero_in_first_line(start: &[u8]) -> bool {
+    let end = memchr::memchr2(b'\n', b'\r', start).unwrap_or(start.len());
+    start.iter().take(end + 2).any(|byte| *byte == 0)
+}
+
+/// Returns the text of some lines, and the positions in it of what stands for damaged bytes.
+///
+/// Without an encoding, such bytes are an error for the whole file, whose other lines may be misread too.
+pub(crate) fn decode(
+    bytes: Vec<u8>,
+    encoding: Option<Encoding>,
+    first_line: u64,
+) -> Result<(String, Vec<usize>), TableError> {
+    if encoding == Some(Encoding::Windows1252) {
+        return Ok((WINDOWS_1252.decode_without_bom_handling(&bytes).0.into_owned(), Vec::new()));
     }
+    let invalid = match String::from_utf8(bytes) {
+        Ok(text) => return Ok((text, Vec::new())),
+        Err(invalid) => invalid,
+    };
+    let bytes = invalid.as_bytes();
+    if encoding.is_none() {
+        return Err(not_utf8(bytes, invalid.utf8_error(), first_line));
+    }
+    let mut text = String::with_capacity(bytes.len());
+    let mut damage = Vec::new();
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        if !chunk.invalid().is_empty() {
+            damage.push(text.len());
+            text.push(char::REPLACEMENT_CHARACTER);
+        }
+    }
+    Ok((text, damage))
+}
+
+/// The error for lines that are not UTF-8, in a file whose encoding is neither stated nor marked.
+pub(crate) fn not_utf8(bytes: &[u8], cause: Utf8Error, first_line: u64) -> TableError {
+    let (valid, rest) = bytes.split_at(cause.valid_up_to());
+    let expected = "UTF-8; save the file as that, or set `encoding` to a name such as `cp1252`";
+    TableError::at(first_line + line_breaks(valid), expected, format!("the byte {:#04x}", rest[0]))
+}
+
+/// The error for text that is not in the encoding of its file.
+pub(crate) fn damaged(line: u64, encoding: Encoding) -> TableError {
+    let expected = format!("{encoding}; save the file as UTF-8 again, or set `encoding`");
+    TableError::at(line, expected, "bytes that are not valid in that encoding")
 }
 
 /// Another encoding as UTF-8. Damaged text is an error of the kind `InvalidData` and never replaced.
@@ -191,11 +243,13 @@ pub(crate) struct Converted<R> {
     /// How much of `text` was read.
     given: usize,
     ended: bool,
+    /// Whether damage follows `text`, which is read first so that the error has the right line.
+    is_damaged: bool,
 }
 
 impl<R: Read> Converted<R> {
     fn new(bytes: R, decoder: Decoder) -> Self {
-        Self { bytes, decoder, text: String::new(), given: 0, ended: false }
+        Self { bytes, decoder, text: String::new(), given: 0, ended: false, is_damaged: false }
     }
 
     fn refill(&mut self) -> io::Result<()> {
@@ -207,18 +261,22 @@ impl<R: Read> Converted<R> {
         let most = self.decoder.max_utf8_buffer_length_without_replacement(read);
         self.text.reserve(most.unwrap_or(4 * raw.len()));
         let raw = &raw[..read];
-        let decoded =
+        let (outcome, _) =
             self.decoder.decode_to_string_without_replacement(raw, &mut self.text, self.ended);
-        match decoded {
-            (DecoderResult::InputEmpty, _) => Ok(()),
-            _ => Err(io::ErrorKind::InvalidData.into()),
-        }
+        self.is_damaged = outcome != DecoderResult::InputEmpty;
+        Ok(())
     }
 }
 
 impl<R: Read> Read for Converted<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.given == self.text.len() && !self.ended {
+        while self.given == self.text.len() {
+            if self.is_damaged {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+            if self.ended {
+                break;
+            }
             self.refill()?;
         }
         let rest = &self.text.as_bytes()[self.given..];

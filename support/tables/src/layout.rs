@@ -26,8 +26,7 @@ use crate::hints::Hints;
 pub struct Layout {
     /// What separates the cells: a comma, a semicolon, a tab or `|`.
     pub separator: char,
-    /// How characters are stored, as far as the table was read: until the first one that is not
-    /// ASCII, this is UTF-8.
+    /// How characters are stored.
     pub encoding: Encoding,
     /// The line of the header, from 1; none if the table has no header.
     pub header_line: Option<u64>,

@@ -1,8 +1,9 @@
 //! Reads tables of text as people save them.
 //!
 //! Spreadsheets, databases and people write the same table in many ways. This crate finds out the
-//! separator (comma, semicolon, tab or `|`), the encoding (UTF-8, UTF-16 or Windows-1252), the line ends,
-//! the header with any title above it, the order of the columns, and how numbers and dates are written.
+//! separator (comma, semicolon, tab or `|`), the line ends, the header with any title above it, the order
+//! of the columns, and how numbers and dates are written. Text is UTF-8, unless a byte-order mark or the
+//! option `encoding` says otherwise.
 //! The result is that of the clean file, or an error that says what is wrong, in which line and column,
 //! and what belongs there. [`Options`] state what should not be guessed.
 //!
@@ -27,7 +28,6 @@
 
 mod calendar;
 mod cell;
-mod charset;
 mod clock;
 mod column;
 mod detect;
@@ -35,6 +35,7 @@ mod encoding;
 mod error;
 mod form;
 mod grid;
+mod guess;
 mod header;
 mod hints;
 mod layout;
@@ -56,7 +57,7 @@ pub use encoding::Encoding;
 pub use error::TableError;
 pub use grid::{Grid, Notation, Row};
 pub use layout::Layout;
-pub use lines::{Lines, SegmentLines};
+pub use lines::SegmentLines;
 pub use options::{Options, Quote};
 pub use segments::{Place, Segment, Segments};
 pub use table::Table;

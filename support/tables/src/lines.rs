@@ -1,64 +1,12 @@
 //! Plain lines of text, in the same encodings as tables.
 
-use std::fmt;
-use std::io::Read;
 use std::ops::Range;
 
 use memchr::memchr2_iter;
 
-use crate::charset::{damaged, decode};
+use crate::encoding::{Encoding, damaged, decode};
 use crate::error::TableError;
-use crate::options::Options;
-use crate::segments::{Place, Segment, Segments, too_long};
-
-/// The lines of a text in UTF-8, UTF-16 or Windows-1252, which may end with LF, CRLF or CR.
-///
-/// ```
-/// let mut lines = mobula_tables::Lines::open(&b"caf\xe9\r\n\r\ntea"[..], 1_000)?;
-/// assert_eq!(lines.next_line()?, Some((1, "café".into())));
-/// assert_eq!(lines.next_line()?, Some((3, "tea".into())));
-/// # Ok::<(), mobula_tables::TableError>(())
-/// ```
-pub struct Lines<R> {
-    segments: Segments<R>,
-    current: Option<SegmentLines>,
-    next: usize,
-}
-
-impl<R: Read> Lines<R> {
-    /// Detects the encoding.
-    ///
-    /// # Errors
-    ///
-    /// [`TableError`] if the bytes are not text.
-    pub fn open(bytes: R, line_bytes_max: usize) -> Result<Self, TableError> {
-        let segments = Segments::of_lines(bytes, line_bytes_max, &Options::default())?;
-        Ok(Self { segments, current: None, next: 0 })
-    }
-
-    /// Reads the next line that is not blank, and returns it with its number, from 1.
-    ///
-    /// # Errors
-    ///
-    /// [`TableError::Line`] if the line is too long or in another encoding than the others; the next
-    /// call continues after it. [`TableError::Unreadable`] if the rest cannot be read.
-    pub fn next_line(&mut self) -> Result<Option<(u64, String)>, TableError> {
-        loop {
-            if let Some(line) = self.current.as_ref().and_then(|lines| lines.get(self.next)) {
-                self.next += 1;
-                return line.map(|(number, text)| Some((number, text.to_owned())));
-            }
-            let Some(segment) = self.segments.next_segment()? else { return Ok(None) };
-            (self.current, self.next) = (Some(segment.into_lines()), 0);
-        }
-    }
-}
-
-impl<R> fmt::Debug for Lines<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lines").field("segments", &self.segments).finish_non_exhaustive()
-    }
-}
+use crate::segments::{Place, Segment, too_long};
 
 /// The lines of a [`Segment`] that are not blank.
 #[derive(Debug)]
@@ -71,8 +19,13 @@ pub struct SegmentLines {
 
 impl Segment {
     /// Splits it at LF, CRLF and CR.
-    pub fn into_lines(self) -> SegmentLines {
-        let (place, (text, damage)) = (self.place.clone(), decode(self.bytes, self.place.encoding));
+    ///
+    /// # Errors
+    ///
+    /// [`TableError::Line`] if it is not UTF-8, and no encoding is stated or marked.
+    pub fn into_lines(self) -> Result<SegmentLines, TableError> {
+        let Self { place, bytes } = self;
+        let (text, damage) = decode(bytes, place.encoding, place.line)?;
         let (bytes, mut lines) = (text.as_bytes(), Vec::new());
         let (mut number, mut start) = (place.line, 0);
         for end in memchr2_iter(b'\n', b'\r', bytes).chain([bytes.len()]) {
@@ -82,7 +35,7 @@ impl Segment {
             }
             (number, start) = (number + u64::from(!is_second_half), end + 1);
         }
-        SegmentLines { place, text, lines, damage }
+        Ok(SegmentLines { place, text, lines, damage })
     }
 }
 
@@ -100,7 +53,7 @@ impl SegmentLines {
             _ if range.len() > self.place.row_bytes_max || self.place.omitted_to.is_some() => {
                 Err(too_long(number..number, self.place.row_bytes_max))
             }
-            Some(at) if *at < range.end => Err(damaged(number, "UTF-8")),
+            Some(at) if *at < range.end => Err(damaged(number, Encoding::Utf8)),
             _ => Ok((number, &self.text[range])),
         })
     }

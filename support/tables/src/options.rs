@@ -2,7 +2,7 @@
 
 use crate::encoding::Encoding;
 
-/// How a table is written. By default, everything is detected.
+/// How a table is written. By default, it is UTF-8, and all else is detected.
 ///
 /// ```
 /// use mobula_tables::{Options, Table};
@@ -28,13 +28,17 @@ pub struct Options {
     pub has_decimal_comma: Option<bool>,
     /// The texts that stand for a missing value, instead of `NA`, `NULL` and the like.
     pub missing: Option<Vec<String>>,
-    /// How the characters are stored. A byte-order mark takes precedence.
+    /// How the characters are stored. A byte-order mark takes precedence. Without either, a file that is
+    /// not UTF-8 is refused.
     pub encoding: Option<Encoding>,
     /// Whether the spaces around a cell are dropped. Spaces inside of its quotes stay.
     pub trim: bool,
     /// Guesses as the first release did, which refused fewer doubts. It is for work that was begun then.
     #[doc(hidden)]
     pub first_rules: bool,
+    /// Guesses an encoding that is neither stated nor marked. It is for work that was begun with that guess.
+    #[doc(hidden)]
+    pub guesses_encoding: bool,
 }
 
 /// What encloses a cell. Inside of it, that character is doubled.

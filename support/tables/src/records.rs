@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use csv::StringRecord;
 
-use crate::charset::{damaged, decode};
+use crate::encoding::{Encoding, damaged, decode};
 use crate::error::{TableError, quoted};
 use crate::marks::{Marks, line_breaks};
 use crate::options::Quote;
@@ -50,7 +50,10 @@ impl Records {
             let row = Record { line: place.line, first_cell: 0, width: 0 };
             return Self { rows: vec![row], flaws: vec![(0, flaw)], ..Self::default() };
         }
-        let (mut text, damage) = decode(bytes, place.encoding);
+        let (mut text, damage) = match decode(bytes, place.encoding, place.line) {
+            Ok(decoded) => decoded,
+            Err(failure) => return Self { failure: Some(failure), ..Self::default() },
+        };
         let mut splitter = Splitter {
             source: &text,
             marks: Marks::new(text.as_bytes(), dialect.separator, dialect.quote.byte()),
@@ -268,7 +271,7 @@ impl Splitter<'_> {
             }
             self.found.flaws.push((index, flaw));
         } else if damaged_bytes > 0 {
-            self.found.flaws.push((index, damaged(row.line, "UTF-8")));
+            self.found.flaws.push((index, damaged(row.line, Encoding::Utf8)));
         } else if self.is_blank(row) {
             // This is how programs write an empty cell in a table of one column.
             let is_explicit = row.width == 1 && !raw.trim_ascii().is_empty() && !is_lenient;

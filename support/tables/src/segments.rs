@@ -6,9 +6,9 @@ use std::ops::Range;
 
 use memchr::{memchr, memchr2, memchr2_iter, memrchr2};
 
-use crate::charset::{self, Charset};
-use crate::encoding::{Encoding, Text};
+use crate::encoding::{Encoding, Text, damaged, not_utf8};
 use crate::error::TableError;
+use crate::guess::Guess;
 use crate::limits::SEGMENT_BYTES;
 use crate::marks::line_breaks;
 use crate::options::Options;
@@ -20,7 +20,7 @@ use crate::records::Dialect;
 /// use mobula_tables::{Options, Segments};
 ///
 /// let mut segments = Segments::of_lines(&b"tea\r\n\r\ncoffee"[..], 1_000, &Options::default())?;
-/// let lines = segments.next_segment()?.unwrap().into_lines();
+/// let lines = segments.next_segment()?.unwrap().into_lines()?;
 /// assert_eq!(lines.get(1).unwrap()?, (3, "coffee"));
 /// # Ok::<(), mobula_tables::TableError>(())
 /// ```
@@ -34,7 +34,9 @@ pub struct Segments<R> {
     line: u64,
     /// Where the text starts in the file, if it has the same bytes.
     origin: Option<u64>,
-    pub(crate) charset: Charset,
+    /// None if it is neither stated nor marked.
+    pub(crate) encoding: Option<Encoding>,
+    guess: Option<Guess>,
     /// How cells are delimited, if line breaks can be inside of them.
     pub(crate) quoting: Option<Dialect>,
     row_bytes_max: usize,
@@ -46,7 +48,7 @@ pub struct Place {
     bytes: Range<u64>,
     origin: Option<u64>,
     pub(crate) line: u64,
-    pub(crate) encoding: Encoding,
+    pub(crate) encoding: Option<Encoding>,
     pub(crate) row_bytes_max: usize,
     /// The last line of its only row, if that is too long to be kept.
     pub(crate) omitted_to: Option<u64>,
@@ -71,7 +73,8 @@ impl<R: Read> Segments<R> {
         line_bytes_max: usize,
         options: &Options,
     ) -> Result<Self, TableError> {
-        let (text, encoding) = Text::open(bytes, options.encoding)?;
+        let (text, encoding) = Text::open(bytes, options)?;
+        let guesses = options.guesses_encoding && encoding.is_none();
         let mut this = Self {
             origin: text.offset(),
             text,
@@ -80,7 +83,8 @@ impl<R: Read> Segments<R> {
             buffer: Vec::new(),
             offset: 0,
             line: 1,
-            charset: Charset::new(encoding, options.first_rules),
+            encoding,
+            guess: guesses.then_some(Guess { known: None, first_rules: options.first_rules }),
             quoting: None,
             row_bytes_max: line_bytes_max,
         };
@@ -132,19 +136,31 @@ impl<R: Read> Segments<R> {
     }
 
     /// Whether the text up to here was taken for Windows-1252, without that being stated.
+    #[doc(hidden)]
     pub fn has_guessed_encoding(&self) -> bool {
-        self.charset.is_guessed_windows()
+        self.guess.is_some_and(|guess| guess.known == Some(Encoding::Windows1252))
     }
 
     /// The next bytes, at most `length` of them, which stay unread.
     pub(crate) fn peek(&mut self, length: usize) -> Result<Segment, TableError> {
         self.fill(length.max(SEGMENT_BYTES))?;
-        let whole = memrchr2(b'\n', b'\r', &self.buffer).filter(|_| !self.has_ended);
-        self.charset.observe(&self.buffer[..whole.unwrap_or(self.buffer.len())], self.line)?;
+        if let Some(guess) = &mut self.guess {
+            let whole = memrchr2(b'\n', b'\r', &self.buffer).filter(|_| !self.has_ended);
+            let text = &self.buffer[..whole.unwrap_or(self.buffer.len())];
+            self.encoding = Some(guess.observe(text, self.line)?);
+        }
+        let head = &self.buffer[..length.min(self.buffer.len())];
+        // The head may end in the middle of a character, which is no damage.
+        if self.encoding.is_none()
+            && let Err(cause) = str::from_utf8(head)
+            && cause.error_len().is_some()
+        {
+            return Err(not_utf8(head, cause, self.line));
+        }
         let Self { offset, origin, line, row_bytes_max, .. } = *self;
-        let (bytes, encoding) = (offset..offset, self.charset.encoding());
+        let (bytes, encoding) = (offset..offset, self.encoding.or(Some(Encoding::Utf8)));
         let place = Place { bytes, origin, line, encoding, row_bytes_max, omitted_to: None };
-        Ok(Segment { place, bytes: self.buffer[..length.min(self.buffer.len())].to_vec() })
+        Ok(Segment { place, bytes: head.to_vec() })
     }
 
     fn cut(&mut self) -> Result<Option<Segment>, TableError> {
@@ -162,9 +178,11 @@ impl<R: Read> Segments<R> {
                 None => wanted = (2 * wanted).min(self.row_bytes_max.saturating_add(2)),
             }
         };
-        self.charset.observe(&bytes, line)?;
-        let Self { origin, row_bytes_max, .. } = *self;
-        let (range, encoding) = (offset..self.offset, self.charset.encoding());
+        if let Some(guess) = &mut self.guess {
+            self.encoding = Some(guess.observe(&bytes, line)?);
+        }
+        let Self { origin, row_bytes_max, encoding, .. } = *self;
+        let range = offset..self.offset;
         let place = Place { bytes: range, origin, line, encoding, row_bytes_max, omitted_to };
         Ok(Some(Segment { place, bytes }))
     }
@@ -193,10 +211,12 @@ impl<R: Read> Segments<R> {
     }
 
     fn unreadable(&self, cause: io::Error) -> TableError {
-        if cause.kind() != ErrorKind::InvalidData || self.origin.is_some() {
-            return TableError::Unreadable(cause);
+        match self.encoding {
+            Some(encoding) if cause.kind() == ErrorKind::InvalidData && self.origin.is_none() => {
+                damaged(self.line + line_breaks(&self.buffer), encoding)
+            }
+            _ => TableError::Unreadable(cause),
         }
-        charset::damaged(self.line + line_breaks(&self.buffer), self.charset.encoding())
     }
 
     fn take(&mut self, length: usize) -> Vec<u8> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::column::Column;
 use crate::detect::Shape;
+use crate::encoding::Encoding;
 use crate::error::TableError;
 use crate::grid::{Grid, Notation, Row};
 use crate::layout::Layout;
@@ -93,7 +94,7 @@ impl<R: Read> Table<R> {
         let shape = &self.notation.0;
         Layout {
             separator: char::from(shape.dialect.separator),
-            encoding: self.segments.charset.encoding(),
+            encoding: self.segments.encoding.unwrap_or(Encoding::Utf8),
             header_line: shape.header_line,
             columns: shape.columns.iter().map(|column| column.name.clone()).collect(),
             wanted: shape.wanted.clone(),

@@ -72,6 +72,17 @@ impl Output {
         }
     }
 
+    /// Whether the folder or this round of it was begun with the guess of encodings. The plan of a job with
+    /// steps is written after theirs.
+    pub(crate) fn guesses_encoding(&self, round: usize, has_steps: bool) -> Result<bool> {
+        let first = match self.plan(0)? {
+            None if has_steps => self.step(1).plan(0)?,
+            first => first,
+        };
+        let own = if round > 0 { self.plan(round)? } else { None };
+        Ok(first.iter().chain(&own).any(|plan| !plan.strict_encoding))
+    }
+
     /// The plans of all rounds.
     pub(crate) fn plans(&self) -> Result<Vec<Plan>> {
         (0..).map_while(|round| self.plan(round).transpose()).collect()

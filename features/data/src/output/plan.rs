@@ -58,6 +58,10 @@ pub(crate) struct Plan {
     /// If this round tries bad rows again: for each of its pieces, the earlier piece that has them.
     #[serde(default)]
     pub(crate) retried: Vec<usize>,
+    /// Whether this round was begun without the guess of encodings. It needs no format of its own, since a
+    /// release that guesses reads the input of such a round alike.
+    #[serde(default)]
+    pub(crate) strict_encoding: bool,
 }
 
 /// The size of each file, and when it was modified in microseconds since 1970.
@@ -89,7 +93,17 @@ impl Plan {
         let id = format!("{:032x}", fastrand::u128(..));
         let columns = describe(&schemas[schemas.len() - 1]);
         let models = models(schemas);
-        Self { rules, id, job, columns, models, cuts, first_piece: 0, retried: Vec::new() }
+        Self {
+            rules,
+            id,
+            job,
+            columns,
+            models,
+            cuts,
+            first_piece: 0,
+            retried: Vec::new(),
+            strict_encoding: true,
+        }
     }
 
     /// Returns the round after this one, which tries the bad rows of some pieces again. `pieces` has the

@@ -82,6 +82,7 @@ impl Pipeline {
             memory_bytes: MEMORY_BYTES_DEFAULT,
             bad_share: BAD_SHARE_DEFAULT,
             rules: Rules::LATEST,
+            guesses_encoding: false,
             storage,
             excluded,
             rows_wanted,

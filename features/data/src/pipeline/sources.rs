@@ -15,7 +15,7 @@ impl Pipeline {
         Self::read(Format::Parquet, path)
     }
 
-    /// Reads tables of text. Encoding, separator, header and the types of the columns are detected.
+    /// Reads tables of text. Separator, header and the types of the columns are detected.
     pub fn csv(path: impl AsRef<Path>) -> Self {
         Self::read(Format::Csv, path)
     }

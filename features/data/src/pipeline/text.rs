@@ -71,6 +71,7 @@ impl Pipeline {
     }
 
     /// Sets the encoding by a name such as `shift_jis` or `cp1251`. It also applies to JSON lines and to text.
+    /// A byte-order mark takes precedence. Without either, a file that is not UTF-8 is refused.
     pub fn encoding(self, name: &str) -> Self {
         match name.parse() {
             Ok(encoding) => self.text_option("encoding", |it| it.table.encoding = Some(encoding)),
@@ -103,6 +104,13 @@ impl Pipeline {
     #[doc(hidden)]
     pub fn keep_spelling(self, column: &str) -> Self {
         self.csv_option("keep_spelling", |it| it.spelled.push(column.to_owned()))
+    }
+
+    /// Guesses an encoding that is neither stated nor marked, for a stream that was begun with that guess.
+    #[doc(hidden)]
+    pub fn guess_encoding(mut self) -> Self {
+        self.definition.options.guesses_encoding = true;
+        self
     }
 
     fn csv_option(self, name: &str, set: impl FnOnce(&mut TextOptions)) -> Self {

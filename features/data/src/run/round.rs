@@ -161,9 +161,10 @@ impl<'a> Rounds<'a> {
         // A folder keeps the rules of the release that began it, so that its input is read alike.
         let first_plan = if overwrites { None } else { output.plan(0)? };
         let rules = first_plan.map_or(Rules::LATEST, |plan| plan.rules);
-        let options = self.read_options(past, rules, only_files);
         // The columns of an input with steps are known only when the steps have run.
         let has_steps = definition.input.has_steps();
+        let mut options = self.read_options(past, rules, only_files);
+        options.guesses_encoding |= !overwrites && output.guesses_encoding(round, has_steps)?;
         let opened = (!has_steps).then(|| self.open(&definition.input, &options)).transpose()?;
         let recipe;
         let outline = match &opened {
@@ -230,6 +231,7 @@ impl<'a> Rounds<'a> {
             cuts::of(&source.outline().blocks, piece_rows),
         );
         proposed.first_piece = past.parts.len();
+        proposed.strict_encoding = !options.guesses_encoding;
         // The plan that counts may be that of another run, so it has to be checked too.
         let plan = output.agree_on(round, &proposed)?;
         self.check_identity(&plan, &identity)?;
@@ -258,6 +260,7 @@ impl<'a> Rounds<'a> {
     ) -> Result<Loaded> {
         let Self { definition, output, site, .. } = self;
         let mut steps = Steps::new(definition, output, self.target.earlier, site);
+        steps.guess_encoding = options.guesses_encoding;
         let opened = opened.map_or_else(|| self.open(&steps.run(stored_plan)?, options), Ok)?;
         self.note_memory(steps.memory_peak_bytes);
         // A mistake in the stages shows before the query takes its time.

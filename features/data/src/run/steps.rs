@@ -57,6 +57,8 @@ pub(super) struct Steps<'a> {
     output: &'a Output,
     earlier: Earlier,
     site: &'a Site,
+    /// Whether an earlier step was begun with the guess of encodings, which then holds for all.
+    pub(super) guess_encoding: bool,
     /// The bad rows of the steps that have run.
     pub(super) skipped: Vec<BadRow>,
     pub(super) memory_peak_bytes: u64,
@@ -69,7 +71,15 @@ impl<'a> Steps<'a> {
         earlier: Earlier,
         site: &'a Site,
     ) -> Self {
-        Self { outer, output, earlier, site, skipped: Vec::new(), memory_peak_bytes: 0 }
+        Self {
+            outer,
+            output,
+            earlier,
+            site,
+            guess_encoding: false,
+            skipped: Vec::new(),
+            memory_peak_bytes: 0,
+        }
     }
 
     /// Runs all that have not finished, and returns the input with their parts in their places.
@@ -96,7 +106,9 @@ impl<'a> Steps<'a> {
             appends: false,
             retries_bad: false,
         };
-        let running = job::run_step(step.within(self.outer), target, &self.site.node);
+        let mut definition = step.within(self.outer);
+        definition.options.guesses_encoding = self.guess_encoding;
+        let running = job::run_step(definition, target, &self.site.node);
         let found = self.site.control.block_on(running)?.map_err(|error| match error {
             // The user knows only the output, and its remedies work for the steps too.
             DataError::Changed { difference, .. } => self.output.changed(difference),

@@ -55,6 +55,8 @@ pub(crate) struct ReadOptions {
     pub(crate) bad_share: f64,
     pub(crate) storage: crate::storage::Settings,
     pub(crate) rules: Rules,
+    /// Whether the text is for a folder or a stream that was begun with the guess of encodings.
+    pub(crate) guesses_encoding: bool,
     /// The output folder, which is never part of the input.
     pub(crate) excluded: Option<PathBuf>,
     /// The source may end after so many rows. With none at all, only its columns count.

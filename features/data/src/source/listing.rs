@@ -32,6 +32,7 @@ pub(super) struct Listing {
     /// What users should know about the files as a whole.
     pub(super) notes: Vec<String>,
     pub(super) rules: Rules,
+    pub(super) guesses_encoding: bool,
     pub(super) rows_wanted: Option<u64>,
     /// Whether files or rows were dropped because they are not wanted.
     pub(super) is_partial: bool,
@@ -68,6 +69,7 @@ impl Listing {
                 return Err(DataError::input(first, "the files of the unfinished job are gone"));
             }
         }
+        listing.guesses_encoding = options.guesses_encoding;
         listing.rows_wanted = options.rows_wanted;
         listing.earlier_types = options.earlier_types.clone();
         Ok(listing)
@@ -89,6 +91,7 @@ impl Listing {
             left_out: Vec::new(),
             notes: Vec::new(),
             rules,
+            guesses_encoding: false,
             rows_wanted: None,
             is_partial: false,
             earlier_types: BTreeMap::new(),

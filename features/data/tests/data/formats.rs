@@ -9,13 +9,13 @@ use test_support::{has, needs};
 
 use crate::support::{Folder, collect, fail_on, lines};
 
-/// The text with each kind of line end, in each encoding.
+/// The text with each kind of line end, in each encoding that need not be stated.
 fn saved(text: &str) -> Vec<Vec<u8>> {
     let encodings = |text: String| {
         let marked = format!("\u{feff}{text}");
         let [little, big] = [u16::to_le_bytes, u16::to_be_bytes]
             .map(|bytes| marked.encode_utf16().flat_map(bytes).collect());
-        [little, big, text.chars().map(|latin| latin as u8).collect(), marked.into(), text.into()]
+        [little, big, marked.into(), text.into()]
     };
     ["\n", "\r\n", "\r"].into_iter().flat_map(|end| encodings(text.replace('\n', end))).collect()
 }

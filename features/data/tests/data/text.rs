@@ -37,16 +37,32 @@ async fn stated_options_replace_the_guesses_and_a_cell_of_another_type_is_a_bad_
 }
 
 #[tokio::test]
+async fn a_file_in_another_encoding_is_refused_before_any_output_however_many_rows_may_be_bad() {
+    let sources: [(fn(std::path::PathBuf) -> Pipeline, &[u8]); 3] = [
+        (Pipeline::csv, b"name\ncaf\xe9\n"),
+        (Pipeline::json_lines, b"\n{\"name\": \"caf\xe9\"}\n"),
+        (Pipeline::text, b"\ncaf\xe9\n"),
+    ];
+    for (source, content) in sources {
+        let folder = Folder::new();
+        let pipeline = source(folder.write("menu", content)).bad_rows_max(1.0);
+        let refusal = "menu: line 2: expected UTF-8; save the file as that, or set `encoding`";
+        folder.assert_refused(pipeline.clone(), refusal).await;
+        assert!(folder.files("out/*").is_empty());
+        folder.run(pipeline.encoding("cp1252")).await.unwrap();
+        assert!(folder.lines().await.concat().ends_with("café"));
+    }
+}
+
+#[tokio::test]
 async fn the_report_names_what_was_guessed() {
     let folder = Folder::new();
     let report = folder
-        .run(Pipeline::csv(folder.write("a.csv", b"caf\xe9,1\n,\ntea,2\n")))
+        .run(Pipeline::csv(folder.write("a.csv", "café,1\n,\ntea,2\n")))
         .await
         .unwrap()
         .to_string();
-    for note in
-        ["Windows-1252; set `encoding`", "for data; set `header`", "a row without any value"]
-    {
+    for note in ["for data; set `header`", "a row without any value"] {
         assert!(report.contains(note), "{report}");
     }
 }

@@ -130,6 +130,36 @@ async fn a_folder_of_each_format_continues_under_its_own_rules() {
     }
 }
 
+/// Makes a plan look like one of a release that guessed encodings.
+fn remove_strictness(plan: &Path) {
+    let mut fields: serde_json::Map<_, _> =
+        serde_json::from_slice(&fs::read(plan).unwrap()).unwrap();
+    assert_eq!(fields.remove("strict_encoding"), Some(true.into()));
+    fs::write(plan, serde_json::to_vec(&fields).unwrap()).unwrap();
+}
+
+#[tokio::test]
+async fn a_job_whose_first_step_was_begun_with_the_guess_of_encodings_continues_with_it() {
+    let folder = Folder::new();
+    let first = Pipeline::csv(folder.write("a.csv", "name\nZoë\n")).map(Ok);
+    let second = Pipeline::csv(folder.write("b.csv", b"name\nS\xf8ren\n")).map(Ok);
+    let both = first.union(second);
+    folder.assert_refused(both.clone(), "b.csv: line 2: expected UTF-8").await;
+    remove_strictness(&folder.path("out/.steps/1/_plan.json"));
+    folder.run(both).await.unwrap();
+    assert_eq!(folder.lines().await, ["Zoë", "Søren"]);
+}
+
+#[tokio::test]
+async fn a_new_folder_refuses_another_encoding_in_a_file_that_is_appended() {
+    let folder = Folder::new();
+    folder.write("in/a.csv", "name\nZoë\n");
+    folder.run(Pipeline::csv(folder.path("in"))).await.unwrap();
+    folder.write("in/b.csv", b"name\nS\xf8ren\n");
+    let refusal = run(&folder, Pipeline::csv(folder.path("in")), Job::append).await.unwrap_err();
+    assert!(refusal.to_string().contains("b.csv: line 2: expected UTF-8"), "{refusal}");
+}
+
 #[tokio::test]
 async fn text_is_read_by_the_earlier_rules_in_an_earlier_folder() {
     let folder = Folder::new();

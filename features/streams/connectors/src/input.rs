@@ -44,6 +44,12 @@ pub trait Input: Send + Sync + 'static {
     /// Is told which sources feed the other sides of a join, in case it has copies of their records.
     fn leave_out(&mut self, _sources: Vec<String>) {}
 
+    /// Returns this source for a stream that was begun with the guess of encodings, if that concerns it.
+    #[doc(hidden)]
+    fn guessing_encoding(&self) -> Option<Box<dyn Input>> {
+        None
+    }
+
     /// Whether its readers come to [`Rest::Finished`].
     fn ends(&self) -> bool {
         false

@@ -268,5 +268,6 @@ fn plan(name: &str, graph: &Graph, cores: &[usize], partitions: &[u32], store: &
         rewound: history.rewound,
         unread_from: history.unread_from.clone(),
         early_starts: history.early_starts.clone(),
+        strict_encoding: history.strict_encoding,
     }
 }

@@ -29,7 +29,7 @@ impl Store {
     pub(super) fn new(log: Option<Log>) -> Self {
         Self {
             log,
-            history: History { created_at: now(), ..History::default() },
+            history: History { created_at: now(), strict_encoding: true, ..History::default() },
             warnings: Warnings::default(),
             called_until: 0,
         }

@@ -188,7 +188,9 @@ impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
         for source in &self.sources {
             let (name, start) = (source.input.name(), [(0, None)]);
             let halt = |fault| Halt::of(&name, &fault);
-            let mut reader = source.input.open("", &start).await.map_err(halt)?;
+            let guessing = scope.guessing(&*source.input);
+            let input = guessing.as_ref().unwrap_or(&source.input);
+            let mut reader = input.open("", &start).await.map_err(halt)?;
             let (mut rest, mut problems) = (Rest::More, Vec::new());
             while rest != Rest::Finished {
                 let fetched = reader.fetch(0, ROUND_RECORDS as usize).await.map_err(halt)?;
@@ -235,9 +237,11 @@ impl<T: Wire, R: Wire + Sync, U: Wire> LookupStep<T, R, U> {
     ) -> Result<Vec<String>, Halt> {
         let earlier = self.table.lock().as_ref().map(|table| table.columns.clone());
         let name = source.input.name();
+        let guessing = scope.guessing(&*source.input);
+        let input = guessing.as_ref().unwrap_or(&source.input);
         let columns = match earlier.filter(|columns| !columns.is_empty()) {
             Some(columns) => columns,
-            None => source.input.columns().await.map_err(|fault| Halt::of(&name, &fault))?,
+            None => input.columns().await.map_err(|fault| Halt::of(&name, &fault))?,
         };
         if columns.is_empty() {
             (scope.tell)(Remark::Warns(format!(

@@ -55,6 +55,8 @@ impl<T: Wire> Source<T> {
     /// Like [`parquet`](Self::parquet), for tables of text. What is not stated is detected: the options are
     /// `header`, `names`, `separator`, `quote`, `decimal`, `missing`, `encoding`, `skip_lines`, `trim`,
     /// `keep_text` and `types`, as in `card:text,amount:float`. A row that cannot be read is a bad record.
+    ///
+    /// The stream is stuck if a file is not UTF-8, and has neither a byte-order mark nor a stated `encoding`.
     #[cfg(feature = "tables")]
     pub fn csv(path: impl AsRef<Path>) -> Self {
         Self::new(mobula_connectors::TableInput::csv(path.as_ref())).sorted()

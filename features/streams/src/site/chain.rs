@@ -64,6 +64,7 @@ impl Chain {
             tell: Box::new(move |remark| status.notify(Notice::Remark(me, remark))),
             logs_calls: post.plan.logs_calls,
             needs_log: false,
+            strict_encoding: post.plan.strict_encoding,
             repairs: post.plan.repairs.clone(),
             quiet_until: post.plan.rewound.map_or(NEVER, |it| it.quiet_until),
             doubts: Vec::new(),

@@ -28,7 +28,9 @@ pub(super) async fn open_sorted(
         return Ok(ended);
     }
     let halt = |fault| Halt::of(&source.input.name(), &fault);
-    let mut origin = source.input.open(&post.plan.stream, &[(0, None)]).await.map_err(halt)?;
+    let guessing = scope.guessing(&*source.input);
+    let input = guessing.as_ref().unwrap_or(&source.input);
+    let mut origin = input.open(&post.plan.stream, &[(0, None)]).await.map_err(halt)?;
     post.locators.lock().insert(number, origin.locator());
     let mut sorter = Sorter::new(SORT_RUN_BYTES);
     loop {

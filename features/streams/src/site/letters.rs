@@ -39,6 +39,9 @@ pub(crate) struct Plan {
     pub(crate) unread_from: Option<Vec<(PartitionId, u64)>>,
     /// Before these offsets, a rewound stream takes only the events from these times on.
     pub(crate) early_starts: Vec<(PartitionId, u64, Millis)>,
+    /// Whether the stream was begun without the guess of encodings.
+    #[serde(default)]
+    pub(crate) strict_encoding: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mobula_connectors::Input;
 use mobula_node::WeakNode;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +35,8 @@ pub(crate) struct Scope {
     /// Whether stages in Rust log their calls, and whether a handler has failed although they do not.
     pub(crate) logs_calls: bool,
     pub(crate) needs_log: bool,
+    /// Whether the stream was begun without the guess of encodings.
+    pub(crate) strict_encoding: bool,
     /// The watermark up to which a rewound stream has no output.
     pub(crate) quiet_until: Millis,
     /// The results of the current round, for each sink.
@@ -83,6 +86,11 @@ impl Refusal {
 }
 
 impl Scope {
+    /// Returns what stands in for a source, if the stream was begun with the guess of encodings.
+    pub(crate) fn guessing(&self, input: &dyn Input) -> Option<Box<dyn Input>> {
+        if self.strict_encoding { None } else { input.guessing_encoding() }
+    }
+
     /// Notes that the next refusals are those of a handler or a step that gets these events.
     pub(crate) fn begin_step(&mut self, events: Option<&Batch>) {
         self.tallies.begin_step(events, self.bad.len());

@@ -3,7 +3,7 @@
 use mobula_tables::{Options, Quote, Table};
 
 /// The names and the rows, with `|` between their cells, or the first error.
-fn read(text: impl AsRef<[u8]>, state: impl FnOnce(&mut Options)) -> String {
+pub(crate) fn read(text: impl AsRef<[u8]>, state: impl FnOnce(&mut Options)) -> String {
     let mut options = Options::default();
     state(&mut options);
     let rows = Table::with_options(text.as_ref(), &[], &options).and_then(|mut table| {
@@ -23,7 +23,7 @@ fn guess(text: impl AsRef<[u8]>) -> String {
     read(text, |_| ())
 }
 
-fn assert_names(said: &str, option: &str) {
+pub(crate) fn assert_names(said: &str, option: &str) {
     assert!(said.starts_with("line ") && said.contains(&format!("set `{option}`")), "{said}");
 }
 
@@ -81,39 +81,6 @@ fn quotes_swallow_no_rows_and_no_text() {
     assert_eq!(guess("a,b\r\n5\" pipe,\"x\r\ny\rz\"\r\n"), "a|b / 5\" pipe|x\r\ny\rz");
     assert_eq!(guess("name\nx\n\"\"\n\ny\n"), "name / x /  / y");
     assert_eq!(read("a,b\n'x,''y',z\n", |it| it.quote = Quote::Stated(b'\'')), "a|b / x,'y|z");
-}
-
-// TB-2
-#[test]
-fn only_western_text_is_taken_for_windows_1252() {
-    for text in
-        ["Müller", "São João", "Cœur brisé à Noël", "£5 – “cheap”", "Ångström, Þórður", "España"]
-    {
-        let bytes = encoding_rs::WINDOWS_1252.encode(&format!("name\n\"{text}\"\n")).0.into_owned();
-        assert_eq!(guess(bytes), format!("name / {text}"));
-    }
-    for (name, text) in [
-        ("shift_jis", "大阪"),
-        ("cp1251", "Пловдив"),
-        ("gbk", "北京市"),
-        ("windows-1250", "Příliš žluťoučký kůň úpěl ďábelské ódy"),
-        ("mac_roman", "José don’t"),
-    ] {
-        let label = name.replace("mac_roman", "macintosh");
-        let bytes = encoding_rs::Encoding::for_label(label.as_bytes())
-            .unwrap()
-            .encode(&format!("name\n{text}\n"))
-            .0
-            .into_owned();
-        assert_names(&guess(&bytes), "encoding");
-        assert_eq!(read(&bytes, |it| it.encoding = name.parse().ok()), format!("name / {text}"));
-    }
-    assert!(guess(b"name\ncaf\xe9\ncaf\xc3\xa9\n").starts_with("line 2: expected UTF-8"));
-    assert_eq!(guess(b"name\ncaf\xe9\nNESCAF\xc9\xae\n"), "name / café / NESCAFÉ®");
-    let late =
-        [&b"name\ncaf\xe9\n"[..], &b"plain text\n".repeat(100_000), "café\n".as_bytes()].concat();
-    assert!(guess(late).starts_with("line 100003: expected one encoding"));
-    assert!(guess(b"BZh91AY&SY\x01").contains("bzip2"));
 }
 
 // TB-2

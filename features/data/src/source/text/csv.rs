@@ -25,8 +25,8 @@ pub(in crate::source) fn open(
     options: &TextOptions,
 ) -> Result<Arc<dyn Source>> {
     let rules = listing.rules;
-    let mut scanned =
-        scan(&mut listing, &Typer { options: options.under(rules), stated: options })?;
+    let typer = Typer { options: options.under(&listing), stated: options };
+    let mut scanned = scan(&mut listing, &typer)?;
     let (schema, notes) = schema(&mut listing, &scanned, options)?;
     scanned[0].notes.extend(notes);
     scanned.iter_mut().for_each(|file| add_notes(file, &schema));
@@ -205,9 +205,14 @@ struct Csv {
 }
 
 impl Syntax for Csv {
-    fn split(&self, file: usize, segment: Segment, _: Counted) -> Box<dyn Rows + '_> {
+    fn split(
+        &self,
+        file: usize,
+        segment: Segment,
+        _: Counted,
+    ) -> Result<Box<dyn Rows + '_>, Fault> {
         let Some(head) = &self.heads[file] else { unreachable!("an empty file has no segments") };
-        Box::new(CsvRows { csv: self, head, grid: head.notation.split(segment) })
+        Ok(Box::new(CsvRows { csv: self, head, grid: head.notation.split(segment) }))
     }
 }
 

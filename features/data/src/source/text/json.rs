@@ -28,7 +28,8 @@ pub(in crate::source) fn open(
     options: &TextOptions,
 ) -> Result<Arc<dyn Source>> {
     let rules = listing.rules;
-    let mut scanned = scan(&mut listing, &Typer { options: options.under(rules), rules })?;
+    let typer = Typer { options: options.under(&listing), rules };
+    let mut scanned = scan(&mut listing, &typer)?;
     for file in &mut scanned {
         if file.segments.iter().any(|(_, counted)| counted.has_huge_integers) {
             file.notes.push(HUGE_INTEGERS.into());
@@ -66,7 +67,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     };
     let Some((schema, json)) = settle(kind, typer.rules) else { return };
     let [usual, careful] = [counted.needs_care, true].map(|needs_care| {
-        let rows = json.split(0, segment()?, Counted { needs_care, ..counted });
+        let rows = json.split(0, segment()?, Counted { needs_care, ..counted }).ok()?;
         let converted = rows.convert(0..rows.count(), &schema).unwrap_or_else(|it| panic!("{it}"));
         assert_eq!(converted.rows.num_rows() + converted.bad.len(), rows.count());
         Some((converted.rows, converted.lines))
@@ -103,7 +104,7 @@ impl Inspector for Typer {
     }
 
     fn inspect(&self, (): &(), segment: Segment, kind: &mut Kind) -> Result<Counted, Fault> {
-        let lines = segment.into_lines();
+        let lines = segment.into_lines()?;
         let mut counted = Counted { rows: lines.count() as u64, ..Counted::default() };
         for line in lines.range(0..lines.count()) {
             let parsed = |text| (text, parse(text, self.rules));
@@ -179,9 +180,14 @@ struct Json {
 }
 
 impl Syntax for Json {
-    fn split(&self, _: usize, segment: Segment, counted: Counted) -> Box<dyn Rows + '_> {
+    fn split(
+        &self,
+        _: usize,
+        segment: Segment,
+        counted: Counted,
+    ) -> Result<Box<dyn Rows + '_>, Fault> {
         let needs_care = counted.needs_care || self.has_json;
-        Box::new(JsonRows { lines: segment.into_lines(), needs_care, rules: self.rules })
+        Ok(Box::new(JsonRows { lines: segment.into_lines()?, needs_care, rules: self.rules }))
     }
 }
 

@@ -20,7 +20,7 @@ pub(in crate::source) fn open(
     mut listing: Listing,
     options: &TextOptions,
 ) -> Result<Arc<dyn Source>> {
-    let counter = Counter(options.under(listing.rules));
+    let counter = Counter(options.under(&listing));
     let scanned = scan(&mut listing, &counter)?;
     let fields = ["path", "text"].map(|name| Field::new(name, DataType::Utf8, true));
     let schema = Arc::new(Schema::new(fields.to_vec()));
@@ -40,7 +40,7 @@ impl Inspector for Counter {
     }
 
     fn inspect(&self, (): &(), segment: Segment, (): &mut ()) -> Result<Counted, Fault> {
-        let lines = segment.into_lines();
+        let lines = segment.into_lines()?;
         let has_bad_rows = lines.range(0..lines.count()).any(|line| line.is_err());
         Ok(Counted { rows: lines.count() as u64, has_bad_rows, ..Counted::default() })
     }
@@ -52,12 +52,17 @@ struct Plain {
 }
 
 impl Syntax for Plain {
-    fn split(&self, file: usize, segment: Segment, _: Counted) -> Box<dyn Rows + '_> {
-        Box::new(PlainRows {
-            lines: segment.into_lines(),
+    fn split(
+        &self,
+        file: usize,
+        segment: Segment,
+        _: Counted,
+    ) -> Result<Box<dyn Rows + '_>, Fault> {
+        Ok(Box::new(PlainRows {
+            lines: segment.into_lines()?,
             path: &self.paths[file],
             schema: &self.schema,
-        })
+        }))
     }
 }
 

@@ -49,9 +49,10 @@ pub(crate) struct TextOptions {
 }
 
 impl TextOptions {
-    fn under(&self, rules: Rules) -> Options {
+    fn under(&self, listing: &Listing) -> Options {
         let mut options = self.table.clone();
-        options.first_rules = rules < Rules::FORMAT_3;
+        options.first_rules = listing.rules < Rules::FORMAT_3;
+        options.guesses_encoding = listing.guesses_encoding;
         options
     }
 
@@ -97,7 +98,12 @@ impl TextOptions {
 
 /// What differs between the formats.
 trait Syntax: Send + Sync {
-    fn split(&self, file: usize, segment: Segment, counted: Counted) -> Box<dyn Rows + '_>;
+    fn split(
+        &self,
+        file: usize,
+        segment: Segment,
+        counted: Counted,
+    ) -> Result<Box<dyn Rows + '_>, Fault>;
 }
 
 /// The rows of a segment.
@@ -144,7 +150,8 @@ fn source<H, T>(
     options: &TextOptions,
     syntax: Box<dyn Syntax>,
 ) -> Arc<dyn Source> {
-    let (storage, rules) = (listing.storage.clone(), listing.rules);
+    let storage = listing.storage.clone();
+    let table_options = options.under(&listing);
     let mut outline = listing.outline(schema, Vec::new());
     outline.description += &options.describe();
     // Cells that do not fit a stated type are found only when they are converted.
@@ -166,8 +173,8 @@ fn source<H, T>(
         }
         outline.blocks.push(whole);
     }
-    let (options, index) = (options.under(rules), BlockIndex::of(&sizes));
-    Arc::new(TextFiles { outline, storage, options, syntax, segments, index })
+    let index = BlockIndex::of(&sizes);
+    Arc::new(TextFiles { outline, storage, options: table_options, syntax, segments, index })
 }
 
 impl Source for TextFiles {
@@ -215,7 +222,7 @@ impl TextReader<'_> {
         let (file, _, place, counted) = &self.source.segments[number];
         let current = match self.current.take().filter(|it| it.0 == number) {
             Some((_, current)) => current,
-            None => self.source.syntax.split(*file, self.load(number)?, *counted),
+            None => self.source.syntax.split(*file, self.load(number)?, *counted)?,
         };
         if current.count() as u64 != counted.rows {
             return Err(Fault::new(crate::storage::CHANGED));

@@ -118,7 +118,8 @@ impl<I: Inspector> Pass<'_, I> {
         scanned.segments =
             results.into_iter().map(|(_, result)| result).collect::<Result<_, _>>()?;
         if source.lock().1.has_guessed_encoding() {
-            scanned.notes.push("it is read as Windows-1252; set `encoding`".into());
+            let note = "it is read as Windows-1252, since this work was begun with that guess";
+            scanned.notes.push(note.into());
         }
         Ok(Scanned { head: Some(head), findings: findings.into_inner(), ..scanned })
     }

@@ -21,7 +21,7 @@ const PIPELINE_BYTES: u64 = 128 << 20;
 const UNREADABLE: u64 = 1 << 62;
 
 /// Parquet or CSV files. Their readers have no positions, and are meant for a [`Sorter`](crate::Sorter).
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct TableInput {
     name: String,
     path: PathBuf,
@@ -106,6 +106,10 @@ impl Input for TableInput {
             _ => return Err(unknown_option(&self.name, option)),
         };
         Ok(())
+    }
+
+    fn guessing_encoding(&self) -> Option<Box<dyn Input>> {
+        Some(Box::new(Self { pipeline: self.pipeline.clone().guess_encoding(), ..self.clone() }))
     }
 
     fn ends(&self) -> bool {

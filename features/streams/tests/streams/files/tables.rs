@@ -65,6 +65,18 @@ async fn mistakes_about_tables_are_named() {
 }
 
 #[tokio::test]
+async fn csv_in_another_encoding_needs_its_option() {
+    let [input, output] = std::array::from_fn(|_| Folder::new());
+    let path = input.join("a.csv");
+    std::fs::write(&path, b"a,b,c,d\ncaf\xe9,1,2,1289241911.5\n").unwrap();
+    let csv = || Source::csv(&path).time(millis);
+    assert_fails(csv(), "a.csv: line 2: expected UTF-8; save the file as that, or set `encoding`")
+        .await;
+    run(csv().option("encoding", "cp1252").write(Sink::json_lines(output.path()))).await.unwrap();
+    assert_eq!(output.text(), "{\"a\":\"café\",\"b\":1,\"c\":2,\"d\":1289241911.5}\n");
+}
+
+#[tokio::test]
 async fn values_come_back_from_parquet_exactly() {
     let folder = Folder::new();
     let values = [

@@ -1,4 +1,7 @@
-//! Tells UTF-8 from Windows-1252, and both from encodings that have to be stated.
+//! The guess of encodings, which only work that was begun with it reaches.
+//!
+//! Its stored results rest on what it takes a file for, so it must not change. It tells UTF-8 from
+//! Windows-1252, and refuses other encodings, also in the files that are added to such work.
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::WINDOWS_1252;
@@ -12,32 +15,19 @@ const SAMPLE_BYTES: usize = 32 << 10;
 
 /// What is known of the encoding of a text that is read from its start.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Charset {
+pub(crate) struct Guess {
     /// None as long as all is ASCII.
-    known: Option<Encoding>,
-    is_guessed: bool,
-    first_rules: bool,
+    pub(crate) known: Option<Encoding>,
+    pub(crate) first_rules: bool,
 }
 
-impl Charset {
-    pub(crate) fn new(stated: Option<Encoding>, first_rules: bool) -> Self {
-        Self { known: stated, is_guessed: false, first_rules }
-    }
-
-    /// UTF-8 as long as nothing speaks against it.
-    pub(crate) fn encoding(self) -> Encoding {
-        self.known.unwrap_or(Encoding::Utf8)
-    }
-
-    pub(crate) fn is_guessed_windows(self) -> bool {
-        self.is_guessed && self.known == Some(Encoding::Windows1252)
-    }
-
-    /// Takes account of further lines, the first of which has this number.
-    pub(crate) fn observe(&mut self, text: &[u8], line: u64) -> Result<(), TableError> {
-        let is_open = self.known.is_none() || (self.is_guessed_windows() && !self.first_rules);
+impl Guess {
+    /// Takes account of further lines, the first of which has this number, and returns their encoding.
+    pub(crate) fn observe(&mut self, text: &[u8], line: u64) -> Result<Encoding, TableError> {
+        let is_open = self.known.is_none()
+            || (self.known == Some(Encoding::Windows1252) && !self.first_rules);
         if !is_open || text.is_ascii() {
-            return Ok(());
+            return Ok(self.known.unwrap_or(Encoding::Utf8));
         }
         let lines = || text.split(|byte| matches!(byte, b'\n' | b'\r')).filter(|it| !it.is_ascii());
         let considered = || lines().take(if self.first_rules { 1 } else { usize::MAX });
@@ -61,11 +51,22 @@ impl Charset {
                     let expected = "UTF-8; save the file as that, or set `encoding`";
                     return Err(TableError::at(line, expected, format!("what may be `{other}`")));
                 }
-                (self.known, self.is_guessed) = (Some(Encoding::Windows1252), true);
+                self.known = Some(Encoding::Windows1252);
             }
             (Some(_), None) => {}
         }
-        Ok(())
+        Ok(self.known.unwrap_or(Encoding::Utf8))
+    }
+}
+
+/// Digits, separators and Latin letters have a zero byte in UTF-16, always on the same side.
+pub(crate) fn unmarked_utf16(start: &[u8]) -> Option<Encoding> {
+    let zeros = |side: usize| start.iter().skip(side).step_by(2).filter(|byte| **byte == 0).count();
+    let many = start.len() / 4;
+    match (zeros(0), zeros(1)) {
+        (0, low_first) if low_first > many => Some(Encoding::Utf16Le),
+        (high_first, 0) if high_first > many => Some(Encoding::Utf16Be),
+        _ => None,
     }
 }
 
@@ -115,30 +116,4 @@ fn count_odd(text: &str) -> (usize, usize) {
 fn distinct_letters(text: &str) -> usize {
     let letters = text.chars().filter(|it| !it.is_ascii() && it.is_alphabetic());
     letters.collect::<std::collections::BTreeSet<_>>().len()
-}
-
-/// Returns the text, and the positions in it of what stands for damaged bytes.
-pub(crate) fn decode(bytes: Vec<u8>, encoding: Encoding) -> (String, Vec<usize>) {
-    if encoding == Encoding::Windows1252 {
-        return (WINDOWS_1252.decode_without_bom_handling(&bytes).0.into_owned(), Vec::new());
-    }
-    let bytes = match String::from_utf8(bytes) {
-        Ok(text) => return (text, Vec::new()),
-        Err(damaged) => damaged.into_bytes(),
-    };
-    let (mut text, mut damage) = (String::with_capacity(bytes.len()), Vec::new());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        if !chunk.invalid().is_empty() {
-            damage.push(text.len());
-            text.push(char::REPLACEMENT_CHARACTER);
-        }
-    }
-    (text, damage)
-}
-
-/// The error for text that is not in the encoding of its file.
-pub(crate) fn damaged(line: u64, encoding: impl std::fmt::Display) -> TableError {
-    let expected = format!("{encoding}; save the file as UTF-8 again, or set `encoding`");
-    TableError::at(line, expected, "bytes that are not valid in that encoding")
 }
