@@ -92,15 +92,30 @@ pub(crate) fn observed(
     })
 }
 
-/// Prints the log without recording it. `printed` is the default filter.
+/// Adds the traces, and prints the log without recording it. `printed` is the default filter for that.
 #[cfg(feature = "cli")]
-pub(crate) fn print_log(printed: &str) -> Result<()> {
+pub(crate) fn observed_privately(builder: NodeBuilder, printed: &str) -> Result<NodeBuilder> {
+    let (builder, mut layers) = trace_layers(builder)?;
     let stderr = tracing_subscriber::fmt::layer().log_internal_errors(false);
     let stderr = stderr.event_format(LogFormat::from_env()?).with_writer(std::io::stderr);
-    let subscriber = tracing_subscriber::registry().with(log_filter(printed)?);
+    layers.push(stderr.with_filter(log_filter(printed)?).boxed());
     // A program that has its own subscriber keeps it.
-    let _ = tracing::subscriber::set_global_default(subscriber.with(stderr));
-    Ok(())
+    let _ = tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layers));
+    Ok(builder)
+}
+
+/// Adds the export of traces if a variable names a collector, and returns the layers that the subscriber needs for it.
+///
+/// # Errors
+/// Fails if a variable is invalid.
+#[cfg(feature = "cli")]
+pub fn trace_layers(builder: NodeBuilder) -> Result<(NodeBuilder, Vec<TraceLayer>)> {
+    match export_traces(builder)? {
+        (builder, Some(layer)) => {
+            Ok((builder, vec![layer.with_filter(log_filter(LOG_DEFAULT)?).boxed()]))
+        }
+        (builder, None) => Ok((builder, Vec::new())),
+    }
 }
 
 /// Returns the metrics if they can be served. A node runs without them otherwise, and warns.
@@ -125,21 +140,11 @@ fn dashboard(address: String) -> Result<Dashboard> {
 
 #[cfg(feature = "otlp")]
 fn export_traces(builder: NodeBuilder) -> Result<(NodeBuilder, Option<TraceLayer>)> {
-    // The standard variables may be meant for other programs, so only what works here counts.
-    let is_off = var("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
-        || var("OTEL_TRACES_EXPORTER").is_some_and(|exporters| !exporters.contains("otlp"))
-        || var("OTEL_EXPORTER_OTLP_PROTOCOL").is_some_and(|protocol| protocol == "grpc");
-    let is_http = |url: &String| url.starts_with("http://") || url.starts_with("https://");
-    let standard = var("OTEL_EXPORTER_OTLP_ENDPOINT").filter(|url| !is_off && is_http(url));
-    let Some(endpoint) = var("MOBULA_OTLP").or(standard) else { return Ok((builder, None)) };
+    let Some(exporter) = crate::OtlpExporter::from_env() else { return Ok((builder, None)) };
     let ratio = var("MOBULA_OTLP_SAMPLE").map_or(Ok(1.0), |ratio| ratio.parse());
     let Ok(ratio @ 0.0..=1.0) = ratio else {
         return Err(OperateError::new("MOBULA_OTLP_SAMPLE must be a number from 0 to 1"));
     };
-    let mut exporter = crate::OtlpExporter::new(endpoint);
-    if let Some(name) = var("OTEL_SERVICE_NAME") {
-        exporter = exporter.service_name(name);
-    }
     let layer = exporter.layer(ratio).boxed();
     Ok((builder.with(exporter), Some(layer)))
 }

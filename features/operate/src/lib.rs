@@ -20,10 +20,10 @@
 #[cfg(feature = "cli")]
 pub mod command;
 mod dashboard;
+mod direct;
 mod env;
 mod error;
 mod extensions;
-mod https;
 mod jobs;
 mod launch;
 mod lifecycle;

@@ -123,6 +123,13 @@ enum Command {
     Operate(Box<mobula::operate::command::Command>),
 }
 
+/// How the private node of a service exports its traces.
+#[cfg(feature = "serve")]
+const TRACES: Option<mobula::serve::command::AddTraces> = cfg_select! {
+    feature = "operate" => Some(|builder| Ok(mobula::operate::command::trace_layers(builder)?)),
+    _ => None,
+};
+
 fn main() -> ExitCode {
     let cli = Cli::try_parse().unwrap_or_else(|error| missing::explain(error).exit());
     let done = match cli.command {
@@ -149,9 +156,9 @@ fn main() -> ExitCode {
         #[cfg(feature = "pipelines")]
         Command::Pipeline => mobula::data::command::pipeline(),
         #[cfg(feature = "serve")]
-        Command::Serve(flags) => mobula::serve::command::serve(&flags).map(|()| String::new()),
+        Command::Serve(flags) => mobula::serve::command::serve(&flags, TRACES).map(|()| String::new()),
         #[cfg(feature = "serve")]
-        Command::Llm(flags) => mobula::serve::command::llm(&flags).map(|()| String::new()),
+        Command::Llm(flags) => mobula::serve::command::llm(&flags, TRACES).map(|()| String::new()),
         #[cfg(feature = "serve")]
         Command::Services(flags) => {
             mobula::serve::command::services(&flags).map(|()| String::new())

@@ -81,8 +81,8 @@ fn run(cli: Cli) -> Outcome<()> {
         Some(Command::Turn { who, bench, python }) => throughput::turn(who, bench, &python),
         Some(Command::Server { who: Who::Axum }) => Runtime::new()?.block_on(servers::axum()),
         Some(Command::Server { .. }) => Runtime::new()?.block_on(servers::mobula()),
-        Some(Command::Serve(args)) => serve(&args).map_err(|error| error.to_string().into()),
-        Some(Command::Llm(args)) => llm(&args).map_err(|error| error.to_string().into()),
+        Some(Command::Serve(args)) => serve(&args, None).map_err(|error| error.to_string().into()),
+        Some(Command::Llm(args)) => llm(&args, None).map_err(|error| error.to_string().into()),
         Some(Command::Model { address }) => Runtime::new()?.block_on(servers::model(&address)),
     }
 }

@@ -25,6 +25,9 @@ use clap::Subcommand;
 use crate::error::{Context, Result};
 /// Internals: no promise of stability.
 #[doc(hidden)]
+pub use crate::env::trace_layers;
+/// Internals: no promise of stability.
+#[doc(hidden)]
 pub use declared::extension::declared_actors;
 /// Internals: no promise of stability.
 #[doc(hidden)]

@@ -20,7 +20,7 @@ use crate::{Autoscaler, OperateBuilder, Recorder, env, scaling};
 /// What the node of a script prints into its terminal: warnings, and the output of its own processes.
 const DRIVER_LOG: &str = "warn,mobula::process=info";
 /// The same for a private node, to which warnings about a cluster do not apply.
-const PRIVATE_LOG: &str = "mobula::device=warn,mobula::serve=warn,mobula::process=info";
+const PRIVATE_LOG: &str = "mobula::device=warn,mobula::serve=warn,mobula::process=info,mobula_operate::otlp=warn,opentelemetry=warn";
 
 /// The flags of `mobula node` for services, jobs and autoscaling.
 #[derive(Debug, Args)]
@@ -185,6 +185,5 @@ pub async fn start_driver(builder: NodeBuilder) -> Result<Node> {
 /// # Errors
 /// Fails if a variable is invalid or the node cannot start.
 pub async fn start_private(builder: NodeBuilder) -> Result<Node> {
-    env::print_log(PRIVATE_LOG)?;
-    builder.start().await.map_err(OperateError::new)
+    env::observed_privately(builder, PRIVATE_LOG)?.start().await.map_err(OperateError::new)
 }

@@ -1,29 +1,29 @@
 //! Traces that follow messages across nodes, exported by OTLP over HTTP.
 
 mod client;
-mod context;
+mod fields;
 mod layer;
-mod queue;
-mod span;
+mod outlet;
 mod variables;
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, mpsc};
 
 use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, protocol};
 use mobula_net::Verb;
-use mobula_node::{Extension, Member, Node, WeakNode, extension};
-use parking_lot::Mutex;
+use mobula_node::{Extension, Member, Node, NodeConfig, WeakNode, extension};
+use opentelemetry::KeyValue;
+use opentelemetry::trace::TracerProvider;
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider, SpanProcessor};
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 
-use client::Client;
+use crate::error::Context;
 pub use layer::{OtlpLayer, traceparent, tracestate};
-use queue::Queue;
-use variables::Sampler;
+use outlet::Outlet;
+
+const EVENTS_MAX: u32 = 32;
 
 /// A service that exports `tracing` spans to an OpenTelemetry collector, and makes the messages of
 /// its node carry their trace to other nodes.
@@ -41,16 +41,11 @@ use variables::Sampler;
 /// tracing_subscriber::registry().with(layer).init();
 /// let builder = Node::builder().with(exporter);
 /// ```
+#[derive(Debug)]
 pub struct OtlpExporter {
-    endpoint: String,
+    url: String,
     service_name: Option<String>,
-    queue: Arc<Queue>,
-    thread: Mutex<Option<ExportThread>>,
-}
-
-struct ExportThread {
-    stop: mpsc::Sender<()>,
-    stopped: oneshot::Receiver<()>,
+    outlet: Outlet,
 }
 
 /// Exporters exchange no messages.
@@ -66,12 +61,18 @@ impl OtlpExporter {
     /// invalid endpoint the node does not start; a collector that is down causes only a warning.
     /// `OTEL_EXPORTER_OTLP_HEADERS` and `OTEL_RESOURCE_ATTRIBUTES` apply.
     pub fn new(endpoint: impl Into<String>) -> Self {
-        Self {
-            endpoint: endpoint.into(),
-            service_name: None,
-            queue: Arc::default(),
-            thread: Mutex::default(),
-        }
+        Self::to(variables::url_at(&endpoint.into()))
+    }
+
+    /// Returns the exporter for the collector that a variable names, if one does.
+    pub(crate) fn from_env() -> Option<Self> {
+        let own = NodeConfig::variable("MOBULA_OTLP").map(Self::new);
+        let exporter = own.or_else(|| variables::url().map(Self::to))?;
+        Some(Self { service_name: NodeConfig::variable("OTEL_SERVICE_NAME"), ..exporter })
+    }
+
+    fn to(url: String) -> Self {
+        Self { url, service_name: None, outlet: Outlet::default() }
     }
 
     /// Sets the attribute `service.name`. The default is the file name of the program.
@@ -85,22 +86,28 @@ impl OtlpExporter {
     /// With the share 1, `OTEL_TRACES_SAMPLER` decides if it is set.
     #[must_use]
     pub fn layer(&self, sample_ratio: f64) -> OtlpLayer {
-        let given = Sampler { ratio: sample_ratio, follows_parent: true };
-        let sampler = Sampler::standard().filter(|_| sample_ratio >= 1.0).unwrap_or(given);
-        OtlpLayer { queue: self.queue.clone(), sampler }
+        let mut provider = SdkTracerProvider::builder().with_span_processor(self.outlet.clone());
+        if NodeConfig::variable("OTEL_SPAN_EVENT_COUNT_LIMIT").is_none() {
+            provider = provider.with_max_events_per_span(EVENTS_MAX);
+        }
+        if sample_ratio < 1.0 || NodeConfig::variable("MOBULA_OTLP_SAMPLE").is_some() {
+            let sampler = Sampler::parent_based(Sampler::TraceIdRatioBased(sample_ratio));
+            provider = provider.with_sampler(sampler);
+        }
+        OtlpLayer { tracer: provider.build().tracer("mobula") }
     }
 
-    fn resource(&self, node: &Node) -> BTreeMap<String, String> {
+    fn resource(&self, node: &Node) -> Resource {
         let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
         let program = program.file_name().unwrap_or_default().display().to_string();
         let name = node.members().first().map(Member::name).unwrap_or_default();
-        let mut resource = BTreeMap::from([
-            ("service.name".into(), program),
-            ("service.instance.id".into(), name),
-        ]);
-        resource.extend(variables::resource_attributes());
-        resource.extend(self.service_name.clone().map(|name| ("service.name".into(), name)));
-        resource
+        let service = self.service_name.clone().map(|name| KeyValue::new("service.name", name));
+        Resource::builder_empty()
+            .with_service_name(program)
+            .with_attribute(KeyValue::new("service.instance.id", name))
+            .with_attributes(variables::resource_attributes())
+            .with_attributes(service)
+            .build()
     }
 }
 
@@ -118,31 +125,20 @@ impl Extension for OtlpExporter {
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
         let Some(node) = node.upgrade() else { return Ok(()) };
-        // When the layer was made, there was no log yet for a warning about the sampler.
-        Sampler::standard();
-        let (client, queue) =
-            (Client::new(&self.endpoint, self.resource(&node))?, self.queue.clone());
-        let (stop, stop_requested) = mpsc::channel();
-        let (finished, stopped) = oneshot::channel();
-        std::thread::Builder::new().name("mobula-otlp".into()).spawn(move || {
-            client.run(&queue, &stop_requested);
-            finished.send(())
-        })?;
-        *self.thread.lock() = Some(ExportThread { stop, stopped });
+        // This warns of an invalid sampler. When the layer was made, there was no log yet.
+        drop(SdkTracerProvider::builder());
+        let url = self.url.clone();
+        let export = spawn_blocking(move || client::start(&url)).await?;
+        let mut export = export.context(format!("cannot export traces to {:?}", self.url))?;
+        export.set_resource(&self.resource(&node));
+        *self.outlet.0.write() = Some(export);
         extension::engine(&node).propagate_traces(traceparent);
         Ok(())
     }
 
     async fn stop(&self) {
-        let Some(ExportThread { stop, stopped }) = self.thread.lock().take() else { return };
-        drop(stop);
-        // An error also means that the thread has ended.
-        let _ = stopped.await;
-    }
-}
-
-impl fmt::Debug for OtlpExporter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OtlpExporter").field("endpoint", &self.endpoint).finish_non_exhaustive()
+        let Some(export) = self.outlet.0.write().take() else { return };
+        // The SDK logs a failure itself.
+        let _ = spawn_blocking(move || export.shutdown()).await;
     }
 }

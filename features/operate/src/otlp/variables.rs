@@ -1,95 +1,37 @@
-//! The standard variables of OpenTelemetry. They may be meant for other programs, so an invalid one is only ignored.
+//! The standard variables of OpenTelemetry that its crates leave to the program.
 
-use std::collections::BTreeMap;
-
-use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use mobula_node::NodeConfig;
+use opentelemetry::KeyValue;
+use opentelemetry_sdk::resource::{EnvResourceDetector, ResourceDetector};
+use percent_encoding::percent_decode_str;
 
-use super::client::url_of;
+const PATH: &str = "/v1/traces";
 
-/// Which spans are exported.
-#[derive(Clone, Copy)]
-pub(super) struct Sampler {
-    pub(super) ratio: f64,
-    /// Whether the ratio is only for the traces that begin in this process.
-    pub(super) follows_parent: bool,
+/// Returns a setting of the exporter. The variable for traces has precedence over that for all signals.
+pub(super) fn setting(name: &str) -> Option<String> {
+    NodeConfig::variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"))
+        .or_else(|| NodeConfig::variable(&format!("OTEL_EXPORTER_OTLP_{name}")))
 }
 
-impl Sampler {
-    /// Returns `None` if `MOBULA_OTLP_SAMPLE` decides, or the variables name no sampler that works here.
-    pub(super) fn standard() -> Option<Self> {
-        let is_overridden = NodeConfig::variable("MOBULA_OTLP_SAMPLE").is_some();
-        let name =
-            NodeConfig::variable("OTEL_TRACES_SAMPLER").filter(|_| !is_overridden)?.to_lowercase();
-        let argument =
-            NodeConfig::variable("OTEL_TRACES_SAMPLER_ARG").map_or(Ok(1.0), |it| it.parse());
-        let ratio = match (name.trim_start_matches("parentbased_"), argument) {
-            ("always_on", _) => 1.0,
-            ("always_off", _) => 0.0,
-            ("traceidratio", Ok(ratio @ 0.0..=1.0)) => ratio,
-            _ => {
-                tracing::warn!(
-                    "OTEL_TRACES_SAMPLER or its argument cannot be used, and is ignored"
-                );
-                return None;
-            }
-        };
-        Some(Self { ratio, follows_parent: name.starts_with("parentbased_") })
-    }
+/// Returns the address for traces. The variables may be meant for other programs, so only what works here counts.
+pub(super) fn url() -> Option<String> {
+    let variable = |name| NodeConfig::variable(name).map(|value| value.to_lowercase());
+    let is_off = variable("OTEL_SDK_DISABLED").is_some_and(|value| value == "true")
+        || variable("OTEL_TRACES_EXPORTER").is_some_and(|names| !names.contains("otlp"))
+        || setting("PROTOCOL").is_some_and(|protocol| protocol.eq_ignore_ascii_case("grpc"));
+    let url = NodeConfig::variable("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
+        .or_else(|| setting("ENDPOINT").as_deref().map(url_at))?;
+    (!is_off && (url.starts_with("http://") || url.starts_with("https://"))).then_some(url)
 }
 
-/// Returns the headers for a collector. They have credentials, so it gets none if the variables name another one.
-pub(super) fn headers(endpoint: &str) -> HeaderMap {
-    let variable = |name| {
-        let both =
-            ["OTEL_EXPORTER_OTLP_TRACES_", "OTEL_EXPORTER_OTLP_"].map(|it| format!("{it}{name}"));
-        both.into_iter().find(|it| NodeConfig::variable(it).is_some())
-    };
-    let Some(name) = variable("HEADERS") else { return HeaderMap::new() };
-    let meant_for = variable("ENDPOINT").and_then(|it| NodeConfig::variable(&it));
-    let origin = |url: &str| {
-        let parts = url_of(url).into_parts();
-        (parts.scheme, parts.authority)
-    };
-    if meant_for.is_some_and(|other| origin(&other) != origin(endpoint)) {
-        tracing::warn!(
-            "{name} is ignored, since the variables of OpenTelemetry name another collector"
-        );
-        return HeaderMap::new();
-    }
-    list(&name, |key, value| {
-        Some((HeaderName::try_from(key).ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
-    })
+/// Returns the address for traces at a collector.
+pub(super) fn url_at(endpoint: &str) -> String {
+    format!("{}{PATH}", endpoint.trim_end_matches('/').trim_end_matches(PATH))
 }
 
-pub(super) fn resource_attributes() -> BTreeMap<String, String> {
-    list("OTEL_RESOURCE_ATTRIBUTES", |key, value| Some((key, value)))
-}
-
-/// Reads a variable of the form `KEY=VALUE,KEY=VALUE`.
-fn list<T, L: FromIterator<T> + Default>(name: &str, entry: fn(String, String) -> Option<T>) -> L {
-    let text = NodeConfig::variable(name).unwrap_or_default();
-    let parse = |pair: &str| {
-        let (key, value) = pair.split_once('=')?;
-        entry(decode(key.trim())?, decode(value.trim())?)
-    };
-    let pairs = text.split(',').filter(|pair| !pair.trim().is_empty());
-    pairs.map(parse).collect::<Option<L>>().unwrap_or_else(|| {
-        tracing::warn!(
-            "{name} is ignored: write it as KEY=VALUE,KEY=VALUE, with `%2C` for a comma"
-        );
-        L::default()
-    })
-}
-
-/// Replaces each `%XX` by its byte.
-fn decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = Vec::from(parts.next()?);
-    for part in parts {
-        let (hex, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(hex, 16).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).ok()
+/// The standard has the values percent-encoded, but the SDK takes them as they are.
+pub(super) fn resource_attributes() -> Vec<KeyValue> {
+    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    let stated = EnvResourceDetector::new().detect();
+    stated.iter().map(|(key, value)| KeyValue::new(key.clone(), decode(&value.as_str()))).collect()
 }

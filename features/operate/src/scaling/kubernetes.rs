@@ -3,16 +3,14 @@
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use hyper::{Method, Request, StatusCode, header};
 use mobula_node::NodeConfig;
 use parking_lot::Mutex;
+use reqwest::{Method, StatusCode, Url, header};
 use serde_json::{Value, json};
-use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::provider::{Instance, NodeGroup, Provider};
+use crate::direct;
 use crate::error::{Context, OperateError, Result};
-use crate::https::HttpClient;
 use crate::launch::subprocess::{output, strings};
 
 /// The variable that describes the sets that scale, as a list of [`NodeGroup`] in JSON.
@@ -41,7 +39,8 @@ enum Client<'a> {
 }
 
 struct Api {
-    http: HttpClient,
+    http: reqwest::Client,
+    url: Url,
     namespace: String,
     /// Kubernetes replaces the token from time to time.
     token_file: PathBuf,
@@ -221,14 +220,13 @@ impl Api {
     }
 
     fn new(url: &str, account: &Path) -> Result<Self> {
-        let roots = || {
-            let file = account.join("ca.crt");
-            CertificateDer::pem_file_iter(&file).and_then(Iterator::collect).context(file.display())
-        };
+        let url = Url::parse(url).context(url)?;
+        let http = direct::client(&url, Some(&account.join("ca.crt")))?;
         let file = account.join("namespace");
         Ok(Self {
             namespace: std::fs::read_to_string(&file).context(file.display())?.trim().to_owned(),
-            http: HttpClient::new(&url.parse().context(url)?, roots)?,
+            http: http.build().map_err(|error| direct::explained(&error))?,
+            url,
             token_file: account.join("token"),
         })
     }
@@ -248,19 +246,23 @@ impl Api {
 
     async fn send(&self, method: Method, path: &str, body: String) -> Result<(StatusCode, Value)> {
         let token = std::fs::read_to_string(&self.token_file).context(self.token_file.display())?;
-        let head = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(header::AUTHORIZATION, format!("Bearer {}", token.trim()))
+        let request = self
+            .http
+            .request(method, self.url.join(path).context(path)?)
+            .bearer_auth(token.trim())
             .header(header::ACCEPT, "application/json")
-            .header(header::CONTENT_TYPE, "application/json-patch+json");
-        let answer = self.http.send(head, body).await?;
-        Ok((answer.status(), serde_json::from_slice(answer.body()).unwrap_or_default()))
+            .header(header::CONTENT_TYPE, "application/json-patch+json")
+            .body(body);
+        let answer = request.send().await.map_err(|error| direct::explained(&error))?;
+        let status = answer.status();
+        let body = answer.bytes().await.map_err(|error| direct::explained(&error))?;
+        Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use axum::response::Redirect;
     use axum::routing::{get, patch};
     use axum::{Json, Router};
     use mobula_decisions::placement::Capacity;
@@ -279,7 +281,8 @@ mod tests {
         let routes = Router::new()
             .route(path.trim_end_matches("-gpu"), get(async move || Json(first)))
             .route(path, get(async move || Json(set)))
-            .route(&format!("{path}/scale"), patch(refuse));
+            .route(&format!("{path}/scale"), patch(refuse))
+            .route(&format!("{path}-moved"), get(async move || Redirect::temporary(path)));
         let server =
             Listener::new("127.0.0.1:0").token("secret-of-the-pod").start(routes).await.unwrap();
         let account = tempfile::tempdir().unwrap();
@@ -299,5 +302,7 @@ mod tests {
         assert_eq!(provider.groups()[0].nodes, 0..=4);
         let refusal = client.scale("shop-gpu", 2, 1).await.unwrap_err();
         assert_eq!(refusal.to_string(), "Kubernetes answers 403 Forbidden: it may not patch");
+        let redirect = client.size("shop-gpu-moved").await.unwrap_err();
+        assert!(redirect.to_string().starts_with("Kubernetes answers 307"), "{redirect}");
     }
 }

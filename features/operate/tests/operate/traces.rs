@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use axum::body::Body;
+use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::{self, Next};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::{StreamExt, stream};
@@ -19,6 +21,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tracing_subscriber::prelude::*;
 
 use crate::support::{Cluster, eventually};
@@ -28,6 +31,10 @@ type Spans = Arc<Mutex<Vec<(String, Value)>>>;
 
 /// Starts a collector that refuses its first request.
 async fn collector(listener: Listener, spans: Spans) -> Server {
+    listener.start(routes(spans)).await.unwrap()
+}
+
+fn routes(spans: Spans) -> Router {
     let is_ready = Arc::new(AtomicBool::new(false));
     let collect = move |headers: HeaderMap, Json(request): Json<Value>| async move {
         if !is_ready.swap(true, Ordering::SeqCst) {
@@ -39,7 +46,7 @@ async fn collector(listener: Listener, spans: Spans) -> Server {
         spans.lock().extend(list.iter().map(|span| (sender.clone(), span.clone())));
         StatusCode::OK
     };
-    listener.start(Router::new().route("/v1/traces", post(collect))).await.unwrap()
+    Router::new().route("/v1/traces", post(collect))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,7 +74,7 @@ async fn a_request_through_five_actors_on_three_nodes_is_one_trace_over_tls() {
         let spans = spans.lock();
         let child_of = |id: &Value| spans.iter().find(|(_, span)| span["parentSpanId"] == *id);
         let chain =
-            std::iter::successors(child_of(&Value::Null), |(_, span)| child_of(&span["spanId"]));
+            std::iter::successors(child_of(&"".into()), |(_, span)| child_of(&span["spanId"]));
         let names: Vec<_> = chain.filter_map(|(_, span)| span["name"].as_str()).collect();
         format!("{}.\n{}", names.join(" "), cluster.launcher.output())
     });
@@ -151,6 +158,36 @@ async fn the_standard_sampler_can_turn_traces_off() {
     off.launcher.signal(rustix::process::Signal::TERM);
     off.launcher.finish(0);
     assert!(!senders().contains(r#""off""#));
+}
+
+#[tokio::test]
+async fn spans_wait_in_a_bounded_queue_for_a_collector_that_hangs() {
+    let spans = Spans::default();
+    let (release, released) = watch::channel(false);
+    let hang = middleware::from_fn(move |request: Request, next: Next| {
+        let mut released = released.clone();
+        async move {
+            released.wait_for(|is_released| *is_released).await.unwrap();
+            next.run(request).await
+        }
+    });
+    let routes = routes(spans.clone()).layer(hang);
+    let collector = Listener::new("127.0.0.1:0").start(routes).await.unwrap();
+    let exporter = OtlpExporter::new(collector.url());
+    let subscriber = tracing_subscriber::registry().with(exporter.layer(1.0));
+    let node = Node::builder().with(exporter).start().await.unwrap();
+    tracing::subscriber::with_default(subscriber, || {
+        for _ in 0..20_000 {
+            drop(tracing::info_span!("step"));
+        }
+    });
+    release.send(true).unwrap();
+    // A stop waits for a limited time, so it is left only the last batch.
+    testing::eventually(async || (spans.lock().len() >= 16_384).then_some(())).await;
+    node.stop().await;
+    // One batch had left the queue when the collector hung.
+    let exported = spans.lock().len();
+    assert!((16_384..=16_384 + 512).contains(&exported), "{exported}");
 }
 
 #[tokio::test]

@@ -16,6 +16,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 
 use super::args::{HostArgs, Target};
+use super::{AddTraces, Layers};
 use crate::control::orders::Change;
 use crate::control::version::Version;
 use crate::python::code::{self, Code};
@@ -27,16 +28,24 @@ use crate::python::settings::Interface;
 const WRONG_INTERFACE: &str = ", and was started as ";
 
 /// Serves until SIGTERM or SIGINT, blocking the calling thread.
-pub(super) fn serve(host: &HostArgs, target: &Target) -> Result<(), Box<dyn Error>> {
-    log_to_stderr(host.access_log);
+pub(super) fn serve(
+    host: &HostArgs,
+    target: &Target,
+    traces: Option<AddTraces>,
+) -> Result<(), Box<dyn Error>> {
     let local = Local { host, target };
     // The replicas do most of the work. Further threads here would take their cores, only to wake each other.
     let threads = std::thread::available_parallelism()?.get().div_ceil(2);
     let runtime = Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
     runtime.block_on(async {
+        let (builder, layers) = match traces {
+            Some(add_traces) => add_traces(Node::builder())?,
+            None => (Node::builder(), Vec::new()),
+        };
+        log_to_stderr(layers, host.access_log);
         let hangups = signal(SignalKind::hangup())?;
         Metrics::install()?;
-        let node = code::host(Python::add_to(Node::builder(), host.python())).start().await?;
+        let node = code::host(Python::add_to(builder, host.python())).start().await?;
         let served = local.run(&node, hangups).await;
         node.stop().await;
         Ok(served.map_err(|fault| fault.to_string())?)
@@ -156,13 +165,14 @@ impl Local<'_> {
     }
 }
 
-fn log_to_stderr(logs_access: bool) {
+fn log_to_stderr(mut layers: Layers, logs_access: bool) {
     let access = if logs_access { LevelFilter::INFO } else { LevelFilter::OFF };
     let filter = Targets::new()
         .with_default(Level::WARN)
         .with_targets([("mobula::serve", Level::INFO), ("mobula::process", Level::INFO)])
         .with_target("mobula::http::access", access);
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);
+    layers.push(lines.with_filter(filter).boxed());
     // A subscriber that the program has already installed is just as good.
-    let _ = tracing_subscriber::registry().with(lines).with(filter).try_init();
+    let _ = tracing_subscriber::registry().with(layers).try_init();
 }

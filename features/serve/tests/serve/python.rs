@@ -39,7 +39,7 @@ impl Served {
     fn start() -> Option<Self> {
         if env::var_os(IS_SERVER).is_some() {
             let cli = Cli::parse_from("serve model.py:Model --listen 0 --arg factor=3".split(' '));
-            thread::spawn(move || serve(&cli.args).unwrap()).join().unwrap();
+            thread::spawn(move || serve(&cli.args, None).unwrap()).join().unwrap();
             return None;
         }
         if !has_python() {
