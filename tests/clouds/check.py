@@ -293,6 +293,22 @@ class Roles(Case):
         self.assert_role_is_used("s3://shop")
         self.assertIn("/task", Metadata.asked)
 
+    def test_a_profile_takes_the_role_of_the_machine_only_with_the_setting(self):
+        config = self.folder / "config"
+        os.environ.update(AWS_CONFIG_FILE=str(config), AWS_CONTAINER_CREDENTIALS_RELATIVE_URI="/task")
+        os.environ["AWS_ENDPOINT_URL_STS"] = self.store
+        count = mobula.read_parquet("s3://shop/*.parquet").count
+        for source in "Ec2InstanceMetadata", "ec2instancemetadata", "EcsContainer":
+            with self.subTest(source):
+                config.write_text(f"[default]\nrole_arn = r\ncredential_source = {source}\n")
+                Metadata.asked.clear()
+                Refusing.seen.clear()
+                self.assertRaisesRegex(mobula.MobulaError, "MOBULA_CREDENTIAL_CHAIN=true", count)
+                self.assertEqual(Metadata.asked, [])
+                with mock.patch.dict(os.environ, MOBULA_CREDENTIAL_CHAIN="true"):
+                    self.assertRaises(mobula.MobulaError, count)
+                self.assertRegex(Refusing.seen[0], "of-the-role/.*/sts/")
+
 
 if __name__ == "__main__":
     if ISOLATED not in os.environ:
