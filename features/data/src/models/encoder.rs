@@ -1,6 +1,7 @@
 //! Turns texts into tokens, and the token vectors of a model into one vector for each text.
 
 use std::cmp::Reverse;
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,17 +10,17 @@ use arrow::datatypes::{DataType, Field};
 use mobula_actors::Fault;
 use ort::session::Session;
 use ort::value::Tensor;
-use tokenizers::{Tokenizer, TruncationParams};
+use tokenizers::{EncodeOptions, Override, Tokenizer, TruncationParams};
 
 use super::settings::{Pooling, Settings};
 
 /// The most tokens in one run of the model, which bounds its memory.
 const RUN_TOKENS_MAX: usize = 4_096;
 
-#[derive(Debug)]
 pub(super) struct Encoder {
     session: Session,
     tokenizer: Tokenizer,
+    options: EncodeOptions,
     pooling: Pooling,
     dimensions: usize,
 }
@@ -34,10 +35,11 @@ impl Encoder {
         Settings { tokens_max, pooling }: Settings,
     ) -> Result<Self, Fault> {
         let unusable = |cause| Fault::new(format!("{}: {cause}", tokenizer.display()));
-        let mut tokenizer = Tokenizer::from_file(tokenizer).map_err(unusable)?;
-        let truncation = TruncationParams { max_length: tokens_max, ..TruncationParams::default() };
-        tokenizer.with_padding(None).with_truncation(Some(truncation)).map_err(unusable)?;
-        let mut encoder = Self { session, tokenizer, pooling, dimensions: 0 };
+        let tokenizer = tokenizers::from_file(tokenizer).map_err(unusable)?;
+        let mut options = EncodeOptions::default();
+        options.padding = Override::Off;
+        options.truncation = Override::With(TruncationParams::new(tokens_max));
+        let mut encoder = Self { session, tokenizer, options, pooling, dimensions: 0 };
         encoder.dimensions = encoder.run(&[(0, encoder.tokenize("a")?)])?.concat().len();
         Ok(encoder)
     }
@@ -67,9 +69,8 @@ impl Encoder {
     }
 
     fn tokenize(&self, text: &str) -> Result<Vec<u32>, Fault> {
-        let encoding =
-            self.tokenizer.encode_fast(text, true).map_err(|it| Fault::new(it.to_string()))?;
-        Ok(encoding.get_ids().to_vec())
+        let encodings = self.tokenizer.encode(text, &self.options).wait();
+        Ok(encodings.map_err(|cause| Fault::new(cause.to_string()))?[0].ids().to_vec())
     }
 
     /// The first text is the longest.
@@ -95,6 +96,12 @@ impl Encoder {
                 pool(&states[..tokens.len() * dimensions], dimensions, self.pooling)
             })
             .collect())
+    }
+}
+
+impl fmt::Debug for Encoder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Encoder").field("session", &self.session).finish_non_exhaustive()
     }
 }
 
