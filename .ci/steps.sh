@@ -61,7 +61,7 @@ lints() {
     check clippy "$@" --all-targets -- -D warnings
 }
 
-# As JSON, for the next step; the warnings are the same as for the pages. Naming an example selects the
+# JSON is several times faster to write than the pages, and has the same warnings. Naming an example selects the
 # features of the dev-dependencies, with which the lints have already checked all libraries.
 documents() {
     RUSTDOC=$PWD/.ci/rustdoc-json RUSTDOCFLAGS="-D warnings" \
@@ -250,6 +250,15 @@ newest_python() {
     "$target/conda/newest/bin/python" -m venv "$MOBULA_TEST_VENV"
     data_tools
     tests/run python
+}
+
+# Tasks and actors only, since several libraries of the other tests need a newer Python.
+oldest_python() {
+    has_micromamba oldest_python "Python 3.10" || return 0
+    local -x MOBULA_TEST_VENV=$target/environments/oldest
+    conda_install oldest python=3.10
+    "$target/conda/oldest/bin/python" -m venv "$MOBULA_TEST_VENV"
+    tests/run --only quick::
 }
 
 # All Python is linted, and the types of what is no test are checked, but for a few old scripts.
