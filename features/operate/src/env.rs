@@ -225,7 +225,7 @@ async fn report_readiness(node: &WeakNode, nodes: usize, dir: &Path) -> Result<(
         let (cause, failures) = node.obstacle().map_or((None, 0), |it| (it.cause, it.failures));
         // A traceback ends with its cause.
         let cause = cause.as_deref().and_then(|cause| cause.trim_end().lines().last());
-        let problem = reason + &cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+        let problem = reason + &cause.map_or_default(|cause| format!(": {cause}"));
         if problem != reported.0 {
             write_atomically(&dir.join("problem"), &problem)?;
         }

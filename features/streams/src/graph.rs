@@ -246,7 +246,7 @@ impl Graph {
                 .push("a branch cannot have a keyed stage: put `by` before or after it".into());
         }
         let own = self.steps.get_mut(stages).filter(|own| own.len() >= steps);
-        own.map(|own| own.split_off(steps)).unwrap_or_default()
+        own.map_or_default(|own| own.split_off(steps))
     }
 
     /// Returns the number of the new sink.

@@ -132,8 +132,7 @@ impl KeptReader {
     /// Returns whether a line is wanted, and replaces a dead letter by its record.
     fn take(&mut self, record: &mut Record) -> bool {
         let Ok(line) = &record.value else { return true };
-        let source =
-            serde_json::from_slice(line).map(|Sourced { source }| source).unwrap_or_default();
+        let source = serde_json::from_slice(line).map_or_default(|Sourced { source }| source);
         // No record has caused such a letter, so no source can take it again.
         if self.content == Content::DeadLetters
             && source.is_empty()

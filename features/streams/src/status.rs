@@ -197,7 +197,7 @@ impl fmt::Display for StreamState {
 
 /// Puts the name of a source before a position, unless that begins with the path of the source.
 pub(crate) fn place_in(source: &str, position: &str) -> String {
-    let is_named = position.starts_with(source.strip_prefix("file:").unwrap_or(source));
+    let is_named = position.starts_with(source.trim_prefix("file:"));
     if is_named { position.to_owned() } else { format!("{source}, {position}") }
 }
 

@@ -156,7 +156,9 @@ fn main() -> ExitCode {
         #[cfg(feature = "pipelines")]
         Command::Pipeline => mobula::data::command::pipeline(),
         #[cfg(feature = "serve")]
-        Command::Serve(flags) => mobula::serve::command::serve(&flags, TRACES).map(|()| String::new()),
+        Command::Serve(flags) => {
+            mobula::serve::command::serve(&flags, TRACES).map(|()| String::new())
+        }
         #[cfg(feature = "serve")]
         Command::Llm(flags) => mobula::serve::command::llm(&flags, TRACES).map(|()| String::new()),
         #[cfg(feature = "serve")]

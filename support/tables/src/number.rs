@@ -58,7 +58,7 @@ pub(crate) fn plain(text: &str, decimals: Decimals) -> Result<Cow<'_, str>, NoNu
 
 /// Whether a number is written that way already, as most are.
 fn is_plain(text: &str, decimals: Decimals) -> bool {
-    let digits = text.strip_prefix('-').unwrap_or(text);
+    let digits = text.trim_prefix('-');
     let fits = |digits: &str| !digits.is_empty() && digits.len() < LONG / 2 && is_digits(digits);
     match digits.split_once('.') {
         None => fits(digits),

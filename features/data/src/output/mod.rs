@@ -135,7 +135,7 @@ impl Output {
     /// Removes the files of an earlier job, and no others, to make room for a layout.
     pub(crate) fn clear(&self, next: &Layout) -> Result<()> {
         let plans = self.plans().unwrap_or_default();
-        let layout = plans.first().map(|plan| plan.job.layout.clone()).unwrap_or_default();
+        let layout = plans.first().map_or_default(|plan| plan.job.layout.clone());
         let (written, names) = (files::written(self, &plans)?, self.names(usize::MAX)?);
         let is_own = |name: &&String| {
             (names.contains(PLAN) && layout.piece_of(name).is_some()) || written.contains(*name)

@@ -1,6 +1,5 @@
 //! The worker threads of a run, and the state that they share.
 
-use std::convert::Infallible;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -82,7 +81,7 @@ impl<'a> Execution<'a> {
     ) -> Result<()> {
         reuse_freed_memory(self.buffer_bytes);
         let (began, rows_before) = (Instant::now(), self.counts.rows_done.get());
-        let (running, ended) = mpsc::channel::<Infallible>();
+        let (running, ended) = mpsc::channel::<!>();
         std::thread::scope(|scope| {
             for running in std::iter::repeat_n(running, self.workers) {
                 scope.spawn(move || {

@@ -289,7 +289,7 @@ impl<'a> Rounds<'a> {
     ) -> ReadOptions {
         // The types come from the last round that has read files, which a retry does not.
         let previous = past.plans.iter().rfind(|plan| plan.retried.is_empty());
-        let earlier_types = previous.map(|plan| plan.job.input_types()).unwrap_or_default();
+        let earlier_types = previous.map_or_default(|plan| plan.job.input_types());
         ReadOptions { rules, only_files, earlier_types, ..self.definition.options.clone() }
     }
 

@@ -279,7 +279,7 @@ impl Found {
         let format = self.format;
         let rules = self.rules;
         let names_folder = base == path;
-        let relative = |path: &Path| path.strip_prefix(base).map(PathBuf::from).unwrap_or_default();
+        let relative = |path: &Path| path.strip_prefix(base).map_or_default(PathBuf::from);
         let rest = relative(path);
         let pattern = Pattern::new(&rest.to_string_lossy()).map_err(io::Error::other)?;
         let is_recursive = names_folder || pattern.as_str().contains("**");

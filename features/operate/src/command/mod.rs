@@ -22,10 +22,10 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::error::{Context, Result};
 /// Internals: no promise of stability.
 #[doc(hidden)]
 pub use crate::env::trace_layers;
+use crate::error::{Context, Result};
 /// Internals: no promise of stability.
 #[doc(hidden)]
 pub use declared::extension::declared_actors;

@@ -105,7 +105,7 @@ fn node(node: &NodeCard) -> [Cell; 5] {
         let used = used.as_ref().map_or("?", |used| &used.text);
         Cell::new(format!("{used} / {} / {total}", reserved.text).replace(" cores /", " /"))
     };
-    let [cpu, memory] = [0, 1].map(|at| node.meters.get(at).map(amounts).unwrap_or_default());
+    let [cpu, memory] = [0, 1].map(|at| node.meters.get(at).map_or_default(amounts));
     [node.name.clone(), node.state.clone(), cpu, memory, Cell::new(&node.activity)]
 }
 

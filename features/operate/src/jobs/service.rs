@@ -88,7 +88,7 @@ impl Jobs {
     }
 
     fn all(&self) -> Vec<JobRole> {
-        self.roles.get().map(|roles| roles.all()).unwrap_or_default()
+        self.roles.get().map_or_default(|roles| roles.all())
     }
 
     fn held(&self) -> impl Iterator<Item = JobRole> {

@@ -100,7 +100,7 @@ impl OtlpExporter {
     fn resource(&self, node: &Node) -> Resource {
         let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
         let program = program.file_name().unwrap_or_default().display().to_string();
-        let name = node.members().first().map(Member::name).unwrap_or_default();
+        let name = node.members().first().map_or_default(Member::name);
         let service = self.service_name.clone().map(|name| KeyValue::new("service.name", name));
         Resource::builder_empty()
             .with_service_name(program)

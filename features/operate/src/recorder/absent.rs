@@ -68,7 +68,7 @@ fn since(unix_us: u64) -> Duration {
 
 /// Returns the actors that this node declares, and whether each runs here.
 fn running(node: &Node) -> Vec<(String, usize)> {
-    let labels = node.members().into_iter().next().map(|own| own.labels).unwrap_or_default();
+    let labels = node.members().into_iter().next().map_or_default(|own| own.labels);
     let count =
         |(name, label): (&str, &str)| (name.to_owned(), extension::running_with_label(node, label));
     declared_actors(&labels).map(count).collect()

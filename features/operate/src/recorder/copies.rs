@@ -111,7 +111,7 @@ impl Shipper {
 
     /// Sends the new lines, and returns how soon the choice of nodes is to be checked again.
     pub(super) async fn ship(&mut self, node: &WeakNode, log: &Log) -> Duration {
-        let members = node.upgrade().map(|node| node.members()).unwrap_or_default();
+        let members = node.upgrade().map_or_default(|node| node.members());
         let before = std::mem::take(&mut self.confirmed);
         for (me, peer) in successors(&members) {
             let confirmed = before.get(&peer).copied().unwrap_or(0);

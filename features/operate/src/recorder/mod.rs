@@ -135,7 +135,7 @@ impl Extension for Recorder {
         match message.0 {
             Request::Query(query, reply) => reply.send(self.records.answer(&query).await),
             Request::Keep(batch, reply) => {
-                let members = self.records.node().map(|node| node.members()).unwrap_or_default();
+                let members = self.records.node().map_or_default(|node| node.members());
                 let is_visitor = members.iter().any(|it| it.node == from && it.is_visitor());
                 self.records.copies.lock().keep(from, batch, is_visitor);
                 reply.send(());
@@ -158,9 +158,7 @@ impl Extension for Recorder {
         let mut tables =
             Vec::from_iter(own.and_then(|(file, name)| certificate::problem(file, name)));
         let departures = self.records.copies.lock().departures();
-        tables.extend(
-            self.records.node().map(|node| absent::tables(&node, departures)).unwrap_or_default(),
-        );
+        tables.extend(self.records.node().map_or_default(|node| absent::tables(&node, departures)));
         tables
     }
 
@@ -200,7 +198,7 @@ impl Extension for Recorder {
         if let Some(name) = self.records.copies.lock().departed(node, has_left, now_us()) {
             self.died.lock().push(node);
             self.records.log().write(Level::Warning, None, format!("the node {name} has died"));
-            let members = self.records.node().map(|own| own.members()).unwrap_or_default();
+            let members = self.records.node().map_or_default(|own| own.members());
             if !members.iter().any(|member| member.node == node && member.is_visitor()) {
                 tracing::warn!(target: layer::RECORDED_ALREADY, "the node {name} has died");
             }

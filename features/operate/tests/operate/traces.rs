@@ -1,7 +1,6 @@
 //! Traces of real processes, as a collector receives them.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
@@ -103,7 +102,7 @@ async fn a_request_begins_or_continues_a_trace_and_its_span_lasts_as_long_as_its
         let state = tracing::info_span!("inner").in_scope(tracestate).unwrap_or_default();
         let end = async { SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos().to_string() };
         let parts = stream::iter([state + "|"]).chain(stream::once(end));
-        (StatusCode::BAD_GATEWAY, Body::from_stream(parts.map(Ok::<_, Infallible>)))
+        (StatusCode::BAD_GATEWAY, Body::from_stream(parts.map(Ok::<_, !>)))
     };
     let routes = Http::new().merge(Router::new().route("/{name}", get(answer)));
     let server = routes.listen("0").on(&node).start().await.unwrap();

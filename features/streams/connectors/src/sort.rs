@@ -146,7 +146,7 @@ impl Reader for Sorted {
     }
 
     fn take_warnings(&mut self) -> Vec<String> {
-        self.origin.as_mut().map(|origin| origin.take_warnings()).unwrap_or_default()
+        self.origin.as_mut().map_or_default(|origin| origin.take_warnings())
     }
 
     fn locator(&self) -> Locator {

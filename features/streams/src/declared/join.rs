@@ -289,7 +289,7 @@ impl<L: Wire, R: Wire, U: Wire> Stage for Joining<L, R, U> {
         _: Tick,
         scope: &'a mut Scope,
     ) -> Work<'a, Batch> {
-        Box::pin(ready(self.run_round(events.map(typed).unwrap_or_default(), scope)))
+        Box::pin(ready(self.run_round(events.map_or_default(typed), scope)))
     }
 
     fn save<'a>(

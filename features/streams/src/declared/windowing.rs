@@ -376,7 +376,7 @@ impl<A: Aggregation> Stage for Windowing<A> {
         scope: &'a mut Scope,
     ) -> Work<'a, Batch> {
         if !take(&mut self.has_paused) {
-            self.waiting = events.map(typed).unwrap_or_default();
+            self.waiting = events.map_or_default(typed);
             self.has_many_keys = self.table.holdings().keys > CACHED_KEYS_MAX;
         }
         let ran = self.run_round(tick, scope);

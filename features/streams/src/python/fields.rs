@@ -53,7 +53,7 @@ pub(super) fn field<'a>(event: &'a [u8], name: &str) -> Result<&'a str, String> 
 
 /// A whole number is the same key as its digits, also if it is written as `7.0` (JF-2).
 pub(super) fn key(json: &str) -> Result<String, String> {
-    let number = json.strip_suffix(".0").unwrap_or(json);
+    let number = json.trim_suffix(".0");
     if number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-') {
         return Ok(number.to_owned());
     }

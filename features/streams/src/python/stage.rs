@@ -4,7 +4,6 @@
 //! table here has the keys as of the last checkpoint, so that Python encodes only the keys that have changed.
 
 use std::collections::{BTreeMap, HashSet};
-use std::convert::Infallible;
 use std::mem::take;
 use std::sync::Arc;
 
@@ -44,7 +43,7 @@ pub(super) struct Class {
 struct Actors {
     class: Class,
     name: StageName,
-    table: StateTable<Infallible>,
+    table: StateTable<!>,
     /// The sections of the checkpoint that the process has yet to get.
     unsent: Vec<Bytes>,
     /// The number of keys and the earliest timer, if the process is ahead of the table.
@@ -146,7 +145,7 @@ impl Stage for Actors {
         scope: &'a mut Scope,
     ) -> Work<'a, Batch> {
         Box::pin(async move {
-            let mut events = events.map(typed).unwrap_or_default();
+            let mut events = events.map_or_default(typed);
             if !events.is_empty() || self.holdings().due.is_some_and(|due| due <= tick.until()) {
                 let lines = self.handle(&events, tick, scope).await?;
                 events = self.outputs(events, lines, scope)?;

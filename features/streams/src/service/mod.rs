@@ -58,7 +58,7 @@ impl Streams {
     }
 
     fn check(&self, node: &Node) -> Result<(), String> {
-        let labels = node.members().into_iter().next().map(|me| me.labels).unwrap_or_default();
+        let labels = node.members().into_iter().next().map_or_default(|me| me.labels);
         for hosted in &self.hosted {
             let name = &hosted.shared.name;
             check_name("stream", name)?;

@@ -199,7 +199,7 @@ impl StreamReader {
             Some(side) => self.chain.pass_through(&side.steps, side.stage, tick, events).await?,
             None => self.chain.pass_on(0, tick, events).await?,
         }
-        let sections = tick.checkpoint.map(|_| self.save()).unwrap_or_default();
+        let sections = tick.checkpoint.map_or_default(|_| self.save());
         let busy = take(&mut self.busy) + self.last_round.elapsed();
         self.chain
             .report(

@@ -235,7 +235,7 @@ impl fmt::Display for Value<'_> {
 fn written_out(number: &str) -> Option<String> {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let exponent = exponent.parse().ok().filter(|it: &isize| it.unsigned_abs() <= EXPONENT_MAX)?;
-    let unsigned = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
+    let unsigned = mantissa.trim_prefix(['-', '+']);
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
     let digits = [whole, fraction].concat();
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {

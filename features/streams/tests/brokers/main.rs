@@ -35,7 +35,7 @@ async fn read(reader: &mut dyn Reader, partition: u32, count: usize) -> Vec<Reco
         let fetched = fetched.inspect_err(|fault| assert!(!fault.is_permanent(), "{fault}"))?;
         records.extend(fetched.records);
         let is_done = records.len() >= count && fetched.rest == Rest::CaughtUp;
-        is_done.then_some(()).ok_or_else(|| Fault::new(format!("{} records", records.len())))
+        is_done.ok_or_else(|| Fault::new(format!("{} records", records.len())))
     })
     .await;
     records

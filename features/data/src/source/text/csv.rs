@@ -136,7 +136,7 @@ fn schema(
         }
     }
     let field = |(name, kinds): &(&String, Kinds)| {
-        let earlier = listing.earlier_types.get(*name).map(Kinds::of).unwrap_or_default();
+        let earlier = listing.earlier_types.get(*name).map_or_default(Kinds::of);
         let stated =
             options.types.iter().rfind(|(column, _)| column == *name).map(|it| it.1.clone());
         if options.keeps_cells && stated.is_none() {

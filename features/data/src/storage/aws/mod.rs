@@ -75,7 +75,7 @@ pub(super) fn is_option(name: &str) -> bool {
 }
 
 fn short(name: &str) -> &str {
-    name.strip_prefix("aws_").unwrap_or(name)
+    name.trim_prefix("aws_")
 }
 
 /// Empty values count as missing. A job that names a profile takes neither the key nor the profile of the variables.

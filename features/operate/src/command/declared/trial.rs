@@ -94,7 +94,7 @@ async fn try_actor(
     command.args([source, name]).arg(folder).arg(step).args(labels).env_remove("MOBULA_SOCKET");
     command.env("MOBULA_BINARY", std::env::current_exe().context("cannot find this program")?);
     let status = command.status().await.context("cannot run Python")?;
-    status.success().then_some(()).ok_or_else(|| {
+    status.success().ok_or_else(|| {
         OperateError::new(format!(
             "the actor {name} cannot be constructed here ({status}), so this node does not join: \
              the lines above have the cause"
@@ -115,7 +115,7 @@ async fn import(service: &Declaration, python: &Path, folder: &Path) -> Result<(
         () = left_alone(folder) => return Ok(()),
     };
     let failure = format!("the service {} cannot be imported here ({status})", service.name);
-    status.success().then_some(()).ok_or_else(|| OperateError::new(failure))
+    status.success().ok_or_else(|| OperateError::new(failure))
 }
 
 async fn left_alone(folder: &Path) {

@@ -100,7 +100,7 @@ impl Launcher {
     /// Carries out a request, and answers it. `releases` has what each node runs.
     pub(super) async fn restart(&mut self, new: Release, releases: &mut [Release], args: &RunArgs) {
         let error = self.replace_all(&new, releases, args).await.err();
-        let answer = error.map(|error| error.to_string()).unwrap_or_default();
+        let answer = error.map_or_default(|error| error.to_string());
         note(answer.lines().last().unwrap_or("all nodes have been replaced"));
         if let Err(error) = write_atomically(&self.state.path.join(ANSWER), &answer) {
             note(&error.to_string());

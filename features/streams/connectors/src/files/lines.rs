@@ -85,7 +85,7 @@ impl Lines {
 
     /// Returns what follows the last line end of a complete file.
     pub(super) fn last_line(&mut self) -> Result<Option<Result<Bytes, String>>, Fault> {
-        let text = self.buffer.strip_prefix(BOM).unwrap_or(&self.buffer);
+        let text = self.buffer.trim_prefix(BOM);
         if self.start == 0 && self.cursor == 0 && text.starts_with(b"[{") {
             return Err(self.refusal(ARRAY));
         }
@@ -154,8 +154,8 @@ impl Lines {
         if bytes > LINE_BYTES_MAX {
             return Err(format!("it has {bytes} bytes, and the limit is {RECORD_BYTES_MAX}"));
         }
-        let line = line.strip_prefix(BOM).unwrap_or(line);
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        let line = line.trim_prefix(BOM);
+        let line = line.trim_suffix(b"\r");
         let is_blank = line.trim_ascii_start().is_empty();
         Ok(if is_blank { Bytes::new() } else { self.buffer.slice_ref(line) })
     }
@@ -193,7 +193,7 @@ const ARRAY: &str = "is one JSON array: put each event on a line, for example wi
 
 /// Recognizes the start of a file that has no record on each line.
 fn other_format(start: &[u8]) -> Option<&'static str> {
-    let text = start.strip_prefix(BOM).unwrap_or(start).trim_ascii_start();
+    let text = start.trim_prefix(BOM).trim_ascii_start();
     let line_end = memchr(b'\n', text);
     let line = text[..line_end.unwrap_or(text.len())].trim_ascii_end();
     Some(match line {

@@ -268,7 +268,7 @@ impl LinesReader {
             (self.place.mark, self.place.has_more) = (lines.mark(), lines.unread_bytes() > 0);
             self.place.version = version(&lines.metadata);
         }
-        self.place.earlier = self.folder.as_ref().map(|it| it.earlier).unwrap_or_default();
+        self.place.earlier = self.folder.as_ref().map_or_default(|it| it.earlier);
         Ok(serde_json::to_string(&self.place)?)
     }
 

@@ -118,7 +118,7 @@ impl Reader for JetStreamReader {
             let after =
                 |last: &Record| Place { next: last.offset + 1, backlog_end: batch.backlog_end };
             Ok(Fetched {
-                position: records.last().map(|last| after(last).to_string()).unwrap_or_default(),
+                position: records.last().map_or_default(|last| after(last).to_string()),
                 records,
                 rest: if is_at_end { Rest::CaughtUp } else { Rest::More },
                 lag: batch.pending.saturating_add(batch.records.len() as u64),

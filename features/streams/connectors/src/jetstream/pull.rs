@@ -1,7 +1,6 @@
 //! The task that pulls messages through a temporary consumer, and notices those that have expired.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::mem;
 use std::time::{Duration, Instant};
@@ -97,7 +96,7 @@ impl Puller {
         }
     }
 
-    async fn pull(&mut self) -> Result<Infallible, Fault> {
+    async fn pull(&mut self) -> Result<!, Fault> {
         let mut stream = self.settings.connect().await?;
         self.check(stream.cached_info(), self.needed)?;
         let end = stream.cached_info().state.last_sequence + 1;

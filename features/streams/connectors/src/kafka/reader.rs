@@ -83,7 +83,7 @@ impl KafkaReader {
         end.into_iter().for_each(|end| lane.compare(end));
         let is_fresh = lane.confirmed.is_some_and(|end| end.asked_at.elapsed() < ANSWER_LIFETIME);
         let fetched = Fetched {
-            position: records.last().map(|it| lane.position(it.offset + 1)).unwrap_or_default(),
+            position: records.last().map_or_default(|it| lane.position(it.offset + 1)),
             records,
             rest: if is_fresh && !has_grown { Rest::CaughtUp } else { Rest::More },
             lag: end.map_or(0, |end| end.offset.saturating_sub(lane.next.unwrap_or(end.first))),

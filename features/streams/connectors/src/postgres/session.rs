@@ -97,7 +97,7 @@ impl Session {
 
 fn failed(error: Error) -> Fault {
     let Some(refusal) = error.as_db_error() else { return error.into() };
-    let detail = refusal.detail().map(|it| format!(" ({it:.500})")).unwrap_or_default();
+    let detail = refusal.detail().map_or_default(|it| format!(" ({it:.500})"));
     let (cause, code) = (format!("{:.500}{detail}", refusal.message()), refusal.code().code());
     let remedy = match (code, code.get(..2).unwrap_or_default()) {
         // These are about the connection, other transactions, or the state of the server.

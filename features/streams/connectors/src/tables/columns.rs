@@ -241,7 +241,7 @@ fn text(json: &str) -> Option<Cow<'_, str>> {
 }
 
 fn integer(json: &str) -> Option<i64> {
-    json.strip_suffix(".0").unwrap_or(json).parse().ok()
+    json.trim_suffix(".0").parse().ok()
 }
 
 /// Reads Unix milliseconds, or a time in ISO 8601, which is in UTC unless it has an offset.

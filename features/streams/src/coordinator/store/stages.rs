@@ -59,7 +59,7 @@ impl Store {
             let has_state = history.checkpoint.tick.number > 0 && history.kinds.contains(&kind);
             let former = history.fields.insert(kind.clone(), fields.clone());
             let Some(former) = former.filter(|_| has_state) else { continue };
-            let renamed = stage.declared_fields().map(|it| it.renamed).unwrap_or_default();
+            let renamed = stage.declared_fields().map_or_default(|it| it.renamed);
             let is_new =
                 |name: &&String| !former.contains(name) && !renamed.values().any(|it| it == *name);
             for field in fields.iter().filter(is_new) {

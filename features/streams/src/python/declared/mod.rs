@@ -188,7 +188,7 @@ fn lookup(on: &[String], prefix: Option<String>) -> Lookup<Json, Json, Json> {
         event_key: key_of(spellings::in_event),
         row_key: key_of(spellings::in_row),
         columns_of: Some(|row| {
-            Row::of(row).map(|row| row.names().map(String::from).collect()).unwrap_or_default()
+            Row::of(row).map_or_default(|row| row.names().map(String::from).collect())
         }),
         combine: Box::new(move |event, row, columns, scope| {
             let row = row.map(Row::of).transpose()?.unwrap_or_default();

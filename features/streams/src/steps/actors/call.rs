@@ -107,7 +107,7 @@ impl<A: StreamActor> KeyedActors<A> {
         if is_usual && findings.is_none() && ctx.orders.is_empty() {
             self.pass_on(stamp);
         } else {
-            let findings = findings.map(|findings| *findings).unwrap_or_default();
+            let findings = findings.map_or_default(|findings| *findings);
             let is_overtaken = !is_new && previous_event > stamp.own_time();
             self.note_doubts(call, &findings, is_overtaken, scope);
             self.conclude(call, &findings, hiding, scope);

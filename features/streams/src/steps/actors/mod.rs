@@ -221,7 +221,7 @@ impl<A: StreamActor> Stage for KeyedActors<A> {
         scope: &'a mut Scope,
     ) -> Work<'a, Batch> {
         self.tick = tick;
-        Box::pin(ready(self.run_round(events.map(typed).unwrap_or_default(), scope)))
+        Box::pin(ready(self.run_round(events.map_or_default(typed), scope)))
     }
 
     fn save<'a>(

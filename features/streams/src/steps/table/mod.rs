@@ -219,7 +219,7 @@ impl<S> StateTable<S> {
 
     pub(crate) fn timers_of(&self, key: &str) -> BTreeSet<Millis> {
         let entry = self.shards[usize::from(shard_of(key))].entries.get(key);
-        entry.map(|entry| entry.timers.iter().collect()).unwrap_or_default()
+        entry.map_or_default(|entry| entry.timers.iter().collect())
     }
 
     /// Whether a timer is due at a time.

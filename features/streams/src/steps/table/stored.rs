@@ -1,7 +1,5 @@
 //! Writes the keys of a table to a checkpoint, and reads them from one.
 
-use std::convert::Infallible;
-
 use mobula_actors::wire::why_unreadable;
 use serde::Serialize;
 
@@ -39,7 +37,7 @@ pub(crate) enum SaveError {
     )]
     TooLarge { key: String, bytes: usize },
     #[error(transparent)]
-    Format(#[from] postcard::SerializerError<Infallible, Infallible>),
+    Format(#[from] postcard::SerializerError<!, !>),
 }
 
 impl SaveError {
