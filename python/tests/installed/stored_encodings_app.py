@@ -1,7 +1,7 @@
 """The folder and the stream that `fixtures/guessed-encodings` has in the middle of their work.
 
-With the package and the program of release 0.6.0, which guessed encodings, `python stored_encodings_app.py` has
-written it in an empty folder.
+With the package and the program of release 0.6.0, which guessed encodings, `python stored_encodings_app.py`
+has written it in an empty folder.
 """
 
 import json
