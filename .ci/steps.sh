@@ -263,7 +263,7 @@ oldest_python() {
 
 # All Python is linted, and the types of what is no test are checked, but for a few old scripts.
 python_lints() {
-    pip_install ruff==0.17.8 mypy==2.5.0
+    pip_install ruff==0.17.9 mypy==2.5.0
     "$target/venv/bin/ruff" check --no-cache --config python/pyproject.toml .
     "$target/venv/bin/ruff" format --no-cache --check python/mobula
     MYPYPATH=python "$target/venv/bin/mypy" --cache-dir "$target/mypy" --config-file python/pyproject.toml .

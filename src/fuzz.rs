@@ -3,11 +3,11 @@
 
 use std::fmt;
 
-use crate::{gossip, net, node};
+use mobula_decisions::gossip;
 
 /// The decoders, by name.
 pub struct Decoders {
-    node: node::fuzz::Decoders,
+    node: mobula_node::fuzz::Decoders,
 }
 
 impl Decoders {
@@ -31,7 +31,7 @@ impl Decoders {
     /// When the system gives no thread for a runtime.
     #[must_use]
     pub fn new() -> Self {
-        Self { node: node::fuzz::Decoders::new() }
+        Self { node: mobula_node::fuzz::Decoders::new() }
     }
 
     /// Gives bytes to a decoder. It is to return, whatever they are.
@@ -40,16 +40,16 @@ impl Decoders {
     /// When the decoder has a bug, and on a name that is none.
     pub fn feed(&self, name: &str, bytes: &[u8]) {
         match name {
-            "address" => net::fuzz::address(bytes),
-            "body" => net::fuzz::body(bytes),
-            "frame" => net::fuzz::frame(bytes),
+            "address" => mobula_net::fuzz::address(bytes),
+            "body" => mobula_net::fuzz::body(bytes),
+            "frame" => mobula_net::fuzz::frame(bytes),
             "gossip" => gossip::fuzz::frame(bytes),
-            "greeting" => net::fuzz::greeting(bytes),
-            "handshake" => net::fuzz::handshake(bytes),
-            "head" => node::fuzz::head(bytes),
-            "hello" => net::fuzz::hello(bytes),
+            "greeting" => mobula_net::fuzz::greeting(bytes),
+            "handshake" => mobula_net::fuzz::handshake(bytes),
+            "head" => mobula_node::fuzz::head(bytes),
+            "hello" => mobula_net::fuzz::hello(bytes),
             "message" => self.node.message(bytes),
-            "text" => net::fuzz::text(bytes),
+            "text" => mobula_net::fuzz::text(bytes),
             other => panic!("there is no decoder {other:?}"),
         }
     }
@@ -57,9 +57,9 @@ impl Decoders {
     /// Something valid for each decoder, as this version writes it: the seeds of a corpus.
     #[must_use]
     pub fn seeds(&self) -> Vec<(&'static str, Vec<u8>)> {
-        let mut seeds = net::fuzz::seeds();
+        let mut seeds = mobula_net::fuzz::seeds();
         seeds.extend(gossip::fuzz::seeds().into_iter().map(|seed| ("gossip", seed)));
-        seeds.extend(node::fuzz::heads().into_iter().map(|seed| ("head", seed)));
+        seeds.extend(mobula_node::fuzz::heads().into_iter().map(|seed| ("head", seed)));
         seeds.extend(self.node.messages().into_iter().map(|seed| ("message", seed)));
         seeds
     }

@@ -38,7 +38,7 @@ async fn added_children_outlive_the_root_in_their_order_and_with_their_confirmed
         let child = tree.spawn(id, ticket()).await.unwrap();
         child.call(|reply| Msg::NoteStored(number, reply)).timeout(PATIENCE).await.unwrap();
     }
-    assert_eq!(tree.replicas(), 3);
+    assert_eq!(tree.copies(), 3);
     assert!(tree.children().await.iter().any(|child| child.node == nodes[0].id()));
     lose_first(&mut nodes).await;
 

@@ -98,7 +98,7 @@ impl Changing {
             loop {
                 looks.tick().await;
                 for (at, node) in self.nodes.iter().enumerate() {
-                    if node.tree(name).await.is_some_and(|tree| tree.replicas() >= 3) {
+                    if node.tree(name).await.is_some_and(|tree| tree.copies() >= 3) {
                         return at;
                     }
                 }
@@ -142,7 +142,7 @@ async fn a_tree_outlives_two_roots_that_die_one_after_the_other() {
     let mut changing = Changing::start(5).await;
     let spec = children(Supervisor::spec(Strategy::OneForOne)).named("tree").on_cluster();
     let tree = changing.nodes[0].supervise(spec).await.unwrap();
-    eventually("all five store the tree", || tree.replicas() == 5).await;
+    eventually("all five store the tree", || tree.copies() == 5).await;
     let given = given_to(&changing.nodes[4], &tree, 0).await;
     drop(tree);
     drop(changing.nodes.remove(0));

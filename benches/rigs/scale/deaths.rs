@@ -4,9 +4,9 @@ use std::sync::Mutex;
 use std::time::SystemTime;
 
 use mobula::actors::id::NodeId;
+use mobula::extension::Extension;
 use mobula::net::Verb;
 use mobula::prelude::*;
-use mobula_node::Service;
 
 #[derive(Default)]
 pub struct Deaths(Mutex<Option<SystemTime>>);
@@ -21,7 +21,7 @@ impl Deaths {
 pub struct Unused;
 protocol!(Unused = "scale.deaths/1");
 
-impl Service for Deaths {
+impl Extension for Deaths {
     type Msg = Unused;
     type Status = ();
 

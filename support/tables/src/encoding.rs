@@ -130,7 +130,9 @@ impl<R: Read> Text<R> {
         require_text(&start)?;
         let (encoding, mark_bytes) = match encoding_rs::Encoding::for_bom(&start) {
             Some((marked, length)) => (Some(Encoding::of(marked)), length as u64),
-            None if options.guesses_encoding => (options.encoding.or(unmarked_utf16(&start)), 0),
+            None if options.guesses_encoding => {
+                (options.encoding.or_else(|| unmarked_utf16(&start)), 0)
+            }
             None => (options.encoding, 0),
         };
         if encoding.is_none() && !options.guesses_encoding && has_zero_in_first_line(&start) {

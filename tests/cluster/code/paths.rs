@@ -42,7 +42,7 @@ pub const PROTOCOLS: [&str; 14] = [
 ];
 
 /// The kinds whose start needs the right `code`, and what they run.
-pub const KINDS: [&str; 12] = [
+pub const KINDS: [&str; 11] = [
     // Python tasks.
     "code",
     // Python actors.

@@ -14,6 +14,11 @@ impl<N: Copy + Ord + Debug> Council<N> {
         self.reform(now, out);
     }
 
+    /// Lets the root itself [withdraw](Self::withdraw).
+    pub fn hand_over(&mut self, now: Time, out: &mut Vec<Output<N>>) {
+        self.withdraw(now, self.me, out);
+    }
+
     /// Returns the members that could be elected without this member, the first in line first.
     #[must_use]
     pub fn successors(&self) -> Vec<N> {

@@ -6,7 +6,6 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use mobula_actors::carrier::BoxFuture;
-use mobula_actors::id::NodeId;
 use mobula_actors::{CallError, Control, DEADLINE_DEFAULT, Reply, Why};
 use mobula_decisions::machine::SharedSort;
 use serde::{Deserialize, Serialize};

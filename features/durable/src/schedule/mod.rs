@@ -6,7 +6,6 @@ mod times;
 
 use std::time::SystemTime;
 
-use mobula_actors::{CallError, Why};
 use mobula_node::{Node, WeakNode};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;

@@ -9,9 +9,8 @@
 //!   switch.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
-use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, Kind};
 use mobula_node::{Node, StatusValue, extension};
 use serde_bytes::ByteBuf;

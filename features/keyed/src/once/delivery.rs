@@ -12,7 +12,7 @@ use serde_bytes::ByteBuf;
 use tokio::time::{sleep, timeout};
 
 use super::answers::Call;
-use super::{CallOnceError, Outcome, Request, RequestId, Waiting, check_hosts};
+use super::{CallOnceError, Outcome, Request, RequestId, Waiting};
 use crate::journal::{OVERDUE_MARGIN, PATIENCE, patiently};
 use crate::keeper::KeyCheckpoints;
 use crate::runner::KeyRun;
@@ -39,10 +39,6 @@ impl<A: Kind> KeyRun<'_, A> {
 
     async fn serve_call_once(&self, Waiting { request, deadline }: Waiting<A::Msg>) {
         let Request { id, message, reply, .. } = request;
-        let directory = &self.shards.directory;
-        if let Some(Err(why)) = directory.node().map(|node| check_hosts(&node, directory)) {
-            return fail(reply, rejected(why));
-        }
         let Some(reply) = self.keeper.join_late_call(&id, reply) else { return };
         match find(self.keeper, self.inbox, &id, deadline).await {
             Ok(None) => {}

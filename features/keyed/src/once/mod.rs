@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::wire::{Schema, detached, stored};
 use mobula_actors::{ActorRef, CallError, Engine, Lost, MethodCall, Protocol, Reply, Why, Wire};
+use mobula_node::extension;
 use mobula_node::keys::KeyCarrier;
-use mobula_node::{Node, extension};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use thiserror::Error;
@@ -26,7 +26,7 @@ use self::idempotency::{IdempotencyKey, RequestId};
 use self::repeat::Repeat;
 use crate::journal::KIND_PREFIX;
 use crate::limits::CALL_ONCE_TIMEOUT;
-use crate::sharding::{Addressed, Directory};
+use crate::sharding::Addressed;
 
 /// Calls a keyed actor so that the message takes effect once, however often it is sent with this key.
 ///

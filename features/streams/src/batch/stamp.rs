@@ -284,7 +284,7 @@ impl Stamp {
     fn extend_long_path(&mut self, bytes: &[u8]) {
         let path = &mut self.trace.get_or_insert_default().long_path;
         if let Some(short) = self.short_path.get(..usize::from(self.length)) {
-            (*path, self.length) = (SmallVec::from_slice_copy(short), IS_LONG);
+            (*path, self.length) = (SmallVec::from(short), IS_LONG);
         }
         path.extend_from_slice_copy(bytes);
     }
@@ -315,7 +315,7 @@ impl From<Stored> for Stamp {
 impl From<Stamp> for Stored {
     #[inline]
     fn from(stamp: Stamp) -> Self {
-        let path = SmallVec::from_slice_copy(stamp.path());
+        let path = SmallVec::from(stamp.path());
         let Stamp { time, cause, offset, trace, .. } = stamp;
         Self { time, cause, offset, path, trace }
     }

@@ -7,7 +7,7 @@ use mobula_actors::{ActorRef, Fault};
 use mobula_decisions::placement::{Capacity, Dimension};
 use mobula_environments::{DriverRequest, DriverState, PythonCode};
 use mobula_net::Rights;
-use mobula_node::{Member, Node, Standing, extension};
+use mobula_node::{Member, Node, Standing};
 use serde_json::json;
 
 use super::job::environment_of;
