@@ -35,7 +35,7 @@ RETRY_AFTER_S_MAX = 3_600.0
 # Servers close idle connections, and a request that crossed such a close would count as lost.
 IDLE_MAX_S = 2.0
 # For a proxy, these would be its own machine.
-LOOPBACK_HOSTS = ("127.0.0.1", "::1", "localhost")
+LOOPBACK_HOSTS = ("0.0.0.0", "127.0.0.1", "::1", "localhost")
 
 # Each thread has its own clients, since a request costs more for each connection in its pool.
 _of_thread = threading.local()
@@ -58,7 +58,11 @@ class ModelServer(NamedTuple):
     @property
     def may_use_proxy(self) -> bool:
         """Whether variables such as `HTTPS_PROXY` and `NO_PROXY` apply."""
-        return not self.is_own and urlsplit(self.url).hostname not in LOOPBACK_HOSTS
+        from urllib.request import proxy_bypass
+
+        host = urlsplit(self.url).hostname or ""
+        # httpx2 also knows `NO_PROXY`, but refuses a proxy of an unknown kind before it looks there.
+        return not (self.is_own or host in LOOPBACK_HOSTS or proxy_bypass(host))
 
     def request(self, body: bytes, affinity_key: str) -> dict[str, Any]:
         """The arguments of httpx2 for one request.

@@ -254,6 +254,14 @@ class Pipelines(TestCase):
         expected = [f"http://{OTHER_HOST}:{self.port}{path}", path, path]
         self.assertEqual(done.stdout.split(), expected, done.stderr)
 
+    def test_a_host_in_no_proxy_is_reached_whatever_kind_the_proxy_has(self):
+        source = f"""
+            from mobula._openai_client import ModelServer
+            print(ModelServer("http://{OTHER_HOST}:{self.port}/v1", None).complete(b"1", {PATIENCE_S}))
+        """
+        done = self.run_program(source, all_proxy="socks://127.0.0.1:1", no_proxy=OTHER_HOST)
+        self.assertEqual(done.stdout.strip(), "/v1/chat/completions", done.stderr)
+
     def test_the_url_is_not_logged(self):
         server = ModelServer(f"http://127.0.0.1:{self.port}/v1?key=secret", None)
         with self.assertNoLogs(level="INFO"):
