@@ -131,6 +131,14 @@ class Traces(TestCase):
         # The name of a span is its field 5, here with 7 bytes.
         self.assertIn(b"\x2a\x07request", gzip.decompress(export.body))
 
+    def test_a_script_runs_beside_unusable_variables_and_logs_no_secret(self) -> None:
+        collector = self.collector()
+        with_password = collector.url.replace("//", "//me:hunter2@")
+        log = self.run_script(OTEL_EXPORTER_OTLP_ENDPOINT=with_password)
+        self.assertIn("cannot export traces", log)
+        self.assertNotIn("hunter2", log)
+        self.assertEqual(collector.exports, [])
+
     def test_the_variables_turn_the_export_off(self) -> None:
         collector = self.collector()
         for variables in {"OTEL_TRACES_EXPORTER": "none"}, {"OTEL_EXPORTER_OTLP_TRACES_PROTOCOL": "grpc"}:

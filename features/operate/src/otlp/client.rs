@@ -56,7 +56,8 @@ impl Collector {
     fn at(url: &str) -> Result<Self> {
         let is_usable =
             |url: &Url| matches!(url.scheme(), "http" | "https") && !url.authority().contains('@');
-        let malformed = || OperateError::new("expected http://HOST:PORT or https://HOST:PORT");
+        let malformed =
+            || OperateError::new("expected http://HOST:PORT or https://HOST:PORT as the collector");
         let url = Url::parse(url).ok().filter(is_usable).ok_or_else(malformed)?;
         let is_same =
             |named: &str| Url::parse(named).is_ok_and(|named| named.origin() == url.origin());
@@ -84,7 +85,7 @@ impl HttpClient for Collector {
                 request.headers_mut().extend(all.get(&name).map(|value| (name, value.clone())));
             }
         }
-        let answer = self.http.send_bytes(request).await;
+        let answer = self.http.send_bytes(request).await.map_err(without_url);
         let failure = match &answer {
             Ok(answer) if answer.status().is_success() => None,
             Ok(answer) => Some(format!("the collector answers {}", answer.status())),
@@ -96,5 +97,13 @@ impl HttpClient for Collector {
             tracing::warn!("cannot export spans: {failure}");
         }
         answer
+    }
+}
+
+/// The query of a URL may have a secret.
+fn without_url(error: HttpError) -> HttpError {
+    match error.downcast::<reqwest::Error>() {
+        Ok(error) => error.without_url().into(),
+        Err(other) => other,
     }
 }

@@ -46,6 +46,8 @@ pub struct OtlpExporter {
     url: String,
     service_name: Option<String>,
     outlet: Outlet,
+    /// Whether a standard variable names the collector. That may be meant for other programs.
+    is_optional: bool,
 }
 
 /// Exporters exchange no messages.
@@ -67,12 +69,13 @@ impl OtlpExporter {
     /// Returns the exporter for the collector that a variable names, if one does.
     pub(crate) fn from_env() -> Option<Self> {
         let own = NodeConfig::variable("MOBULA_OTLP").map(Self::new);
-        let exporter = own.or_else(|| variables::url().map(Self::to))?;
+        let exporter =
+            own.or_else(|| Some(Self { is_optional: true, ..Self::to(variables::url()?) }))?;
         Some(Self { service_name: NodeConfig::variable("OTEL_SERVICE_NAME"), ..exporter })
     }
 
     fn to(url: String) -> Self {
-        Self { url, service_name: None, outlet: Outlet::default() }
+        Self { url, service_name: None, outlet: Outlet::default(), is_optional: false }
     }
 
     /// Sets the attribute `service.name`. The default is the file name of the program.
@@ -129,7 +132,14 @@ impl Extension for OtlpExporter {
         drop(SdkTracerProvider::builder());
         let url = self.url.clone();
         let export = spawn_blocking(move || client::start(&url)).await?;
-        let mut export = export.context(format!("cannot export traces to {:?}", self.url))?;
+        // The URL is left out, since it may have a secret.
+        let mut export = match export.context("cannot export traces") {
+            Err(error) if self.is_optional => {
+                tracing::warn!("{error}");
+                return Ok(());
+            }
+            export => export?,
+        };
         export.set_resource(&self.resource(&node));
         *self.outlet.0.write() = Some(export);
         extension::engine(&node).propagate_traces(traceparent);

@@ -23,12 +23,15 @@ use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 use object_store::client::HttpClient;
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use super::explained;
 use super::profile::Profile;
 
 /// Credentials are renewed this long before they expire, or after half of a shorter life.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(300);
+/// A `credential_process` that asks for input would wait for ever.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The values of `credential_source` that ask a metadata service.
 const MACHINE_SOURCES: [&str; 2] = ["Ec2InstanceMetadata", "EcsContainer"];
 
@@ -82,7 +85,12 @@ impl ProfileCredentials {
                     provider.with_custom_provider(source, provide_credentials_fn(refuse_machine));
             }
         }
-        provider.build().provide_credentials().await
+        let provider = provider.build();
+        timeout(FETCH_TIMEOUT, provider.provide_credentials()).await.map_err(|_| {
+            CredentialsError::provider_error(format!(
+                "no answer came in {FETCH_TIMEOUT:?}; a `credential_process` cannot ask for input"
+            ))
+        })?
     }
 
     async fn current(&self) -> provider::Result {
