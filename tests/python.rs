@@ -79,7 +79,7 @@ mod features {
         test_streams_generated_deploys test_streams_spaces
         test_streams_deploys test_streams_records test_streams_states test_streams_values test_surviving
         test_tensors test_training test_training_moves test_training_torch
-        test_agents_stored test_stored test_tutorials test_types test_values test_windows
+        test_agents_stored test_stored test_stored_encodings test_traces test_tutorials test_types test_values test_windows
         test_exact_sql test_poison test_workers
         test_workflow_changes test_workflow_crashes test_workflow_differences test_workflow_inbox
         test_workflow_programs test_workflow_replays test_workflow_values test_workflows

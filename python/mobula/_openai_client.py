@@ -60,9 +60,11 @@ class ModelServer(NamedTuple):
         """Whether variables such as `HTTPS_PROXY` and `NO_PROXY` apply."""
         from urllib.request import proxy_bypass
 
-        host = urlsplit(self.url).hostname or ""
+        parts = urlsplit(self.url)
+        if self.is_own or parts.hostname in LOOPBACK_HOSTS:
+            return False
         # httpx2 also knows `NO_PROXY`, but refuses a proxy of an unknown kind before it looks there.
-        return not (self.is_own or host in LOOPBACK_HOSTS or proxy_bypass(host))
+        return not proxy_bypass(parts.netloc.rpartition("@")[2])
 
     def request(self, body: bytes, affinity_key: str) -> dict[str, Any]:
         """The arguments of httpx2 for one request.
@@ -76,8 +78,9 @@ class ModelServer(NamedTuple):
         # Compression would hold the pieces of an answer back.
         headers = {"Accept-Encoding": "identity", "Content-Type": "application/json"}
         headers["X-Affinity-Key"] = affinity_key
-        if self.key:
-            headers["Authorization"] = f"Bearer {self.key}"
+        # A key from a file ends with a line feed, and the client's error about that would show the key.
+        if key := (self.key or "").strip():
+            headers["Authorization"] = f"Bearer {key}"
         return {"method": "POST", "url": url, "content": body, "headers": headers}
 
     def complete(self, body: bytes, timeout: float) -> Any:

@@ -259,8 +259,12 @@ class Pipelines(TestCase):
             from mobula._openai_client import ModelServer
             print(ModelServer("http://{OTHER_HOST}:{self.port}/v1", None).complete(b"1", {PATIENCE_S}))
         """
-        done = self.run_program(source, all_proxy="socks://127.0.0.1:1", no_proxy=OTHER_HOST)
+        done = self.run_program(source, all_proxy="socks://127.0.0.1:1", no_proxy=f"{OTHER_HOST}:{self.port}")
         self.assertEqual(done.stdout.strip(), "/v1/chat/completions", done.stderr)
+
+    def test_a_key_from_a_file_is_sent_without_its_line_feed(self):
+        request = ModelServer(f"http://127.0.0.1:{self.port}/v1", "secret\n").request(b"{}", "")
+        self.assertEqual(request["headers"]["Authorization"], "Bearer secret")
 
     def test_the_url_is_not_logged(self):
         server = ModelServer(f"http://127.0.0.1:{self.port}/v1?key=secret", None)
