@@ -20,10 +20,13 @@ use sources::{Source, code, everything, files, read, rust_files, words};
 
 /// Modules of crates that have several, and the modules of the same crate that each may name. Cargo
 /// holds the directions between crates.
-const ALLOWED: [(&str, &[&str]); 10] = [
+const ALLOWED: [(&str, &[&str]); 13] = [
     // The command uses the library as everybody does.
     ("src/bin", &[]),
-    ("src/fuzz", &["gossip", "net", "node"]),
+    ("src/actors", &[]),
+    ("src/fuzz", &[]),
+    ("src/net", &[]),
+    ("src/node", &[]),
     ("cluster/decisions/src/machine", &[]),
     ("cluster/decisions/src/gossip", &["machine"]),
     ("cluster/decisions/src/placement", &["machine"]),
