@@ -165,6 +165,8 @@ async fn an_actor_whose_checkpoint_fails_neither_sleeps_nor_moves_until_it_has_o
         room.send(RoomMsg::Spoil).timeout(PATIENCE).await.unwrap();
     }
     say(&spoiled, 0..3).await;
+    // A key that has yet to handle its messages is not spoiled, and may move with them.
+    join_all(spoiled.iter().map(read)).await;
     let second = cluster.add(&program).await;
     let others = rooms(&first, "other");
     eventually(async || {
