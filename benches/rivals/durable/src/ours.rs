@@ -7,7 +7,7 @@ use mobula_durable::{
     Durable, DurableBuilder, DurableNode, DurableStatus, Entity, Flow, Journal, Status, Tx,
     Workflow,
 };
-use mobula_node::{Node, Service};
+use mobula_node::{Extension, Node};
 use rivals_harness::{Outcome, Sample, Unit, median};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
