@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mobula::metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit};
 use mobula::metrics;
+use mobula::metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit};
 use mobula::net::{Certificate, ClusterKey, Identity, Rights};
 use mobula::prelude::*;
 use mobula_consumer::disk_space::{DiskSpace, DiskSpaceMsg, DiskSpaceNode};
@@ -68,21 +68,21 @@ async fn a_node_does_not_start_without_its_services() {
 /// A recorder that passes on which gauges are registered.
 struct Gauges(UnboundedSender<String>);
 
-            impl metrics::Recorder for Gauges {
-                fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-                fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-                fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-                fn register_counter(&self, _: &Key, _: &Metadata<'_>) -> Counter {
-                    Counter::noop()
-                }
-                fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-                    let _ = self.0.send(key.name().to_owned());
-                    Gauge::noop()
-                }
-                fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
-                    Histogram::noop()
-                }
-            }
+impl metrics::Recorder for Gauges {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn register_counter(&self, _: &Key, _: &Metadata<'_>) -> Counter {
+        Counter::noop()
+    }
+    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
+        let _ = self.0.send(key.name().to_owned());
+        Gauge::noop()
+    }
+    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
+        Histogram::noop()
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_service_reports_metrics_to_the_recorder() {
