@@ -233,7 +233,6 @@ pub const REQUESTS: &[(&str, &[Row])] = &[
     ("mobula.jobs/1", &[
         (&["Read"], Right(Members), Ordinary),
         (&["Cancel"], Right(End), DestroysState),
-        (&["Update"], Secret, Ordinary),
     ]),
     ("mobula.lifecycle/1", &[]),
     ("mobula.otlp/1", &[]),
