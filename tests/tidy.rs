@@ -20,7 +20,7 @@ use sources::{Source, code, everything, files, read, rust_files, words};
 
 /// Modules of crates that have several, and the modules of the same crate that each may name. Cargo
 /// holds the directions between crates.
-const ALLOWED: [(&str, &[&str]); 13] = [
+const ALLOWED: [(&str, &[&str]); 12] = [
     // The command uses the library as everybody does.
     ("src/bin", &[]),
     ("src/actors", &[]),
@@ -31,7 +31,6 @@ const ALLOWED: [(&str, &[&str]); 13] = [
     ("cluster/decisions/src/gossip", &["machine"]),
     ("cluster/decisions/src/placement", &["machine"]),
     ("cluster/decisions/src/council", &["machine"]),
-    ("cluster/decisions/src/sim", &["gossip", "placement", "council", "machine"]),
     ("cluster/resources/src/store", &[]),
     // A process is shown the GPU of its actors, which only `device` can name.
     ("cluster/resources/src/process", &["store", "device"]),
@@ -45,7 +44,7 @@ const FORBIDDEN: [(&str, &[&str]); 13] = [
     ("cluster/decisions/src", &["tokio", "Instant", "SystemTime"]),
     ("cluster/decisions/src/gossip", &["HashMap"]),
     ("cluster/decisions/src/council", &["HashMap"]),
-    ("cluster/decisions/src/sim", &["HashMap"]),
+    ("tests/world/src", &["tokio", "Instant", "SystemTime", "HashMap"]),
     ("cluster/net/src", &["mobula_supervision"]),
     ("cluster/resources/src/store/catalog.rs", &["tokio", "Instant", "SystemTime", "HashMap"]),
     ("actors/src", &["libp2p", "mobula_supervision", "mobula"]),
@@ -93,7 +92,7 @@ const PRINTING: [&str; 7] =
 
 /// Invariants that no test cites yet. Take the entry out with the test that cites it.
 const UNCITED: &[&str] =
-    &["I-1", "I-2", "J-2", "J-3", "J-4", "LN-1", "LN-2", "LN-3", "PG-3", "SW-2", "SW-3", "V-1"];
+    &["I-1", "I-2", "J-2", "J-3", "J-4", "LN-1", "LN-2", "LN-3", "PG-3", "V-1"];
 
 #[test]
 fn rooms_name_only_the_rooms_they_may() {

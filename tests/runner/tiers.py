@@ -79,6 +79,7 @@ CORE = [
     "mobula-supervision",
     "mobula-tables",
     "mobula-tasks",
+    "simulated-world",
     "test-support",
 ]
 QUICK_TESTS_OF_THE_ROOT = ["cli", "cluster", "corpus", "fraud", "python", "simulation", "tidy"]

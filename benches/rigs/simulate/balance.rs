@@ -8,7 +8,7 @@ use mobula::placement::{
 };
 use mobula_decisions::gossip::{Record, Row};
 use mobula_decisions::machine::{Rng, Time};
-use mobula_decisions::sim::World;
+use simulated_world::World;
 
 /// Actors that each node places.
 const PLACED_PER_NODE: u32 = 8;

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use mobula_decisions::machine::Time;
-use mobula_decisions::sim::{Chaos, World};
 use serde::Serialize;
+use simulated_world::{Chaos, World};
 
 use crate::flags::Flags;
 use crate::invariants::{Always, views_agree};

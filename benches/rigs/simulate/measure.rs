@@ -6,7 +6,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use mobula_decisions::gossip::{Event, Gossip};
 use mobula_decisions::machine::Time;
-use mobula_decisions::sim::{Seen, World};
+use simulated_world::{Seen, World};
 
 /// The largest value of a histogram; what is larger counts as this.
 const VALUE_MAX: u64 = 100_000_000;

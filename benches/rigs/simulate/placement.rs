@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use mobula_decisions::sim::{GangLoad, Load};
 use serde::Serialize;
+use simulated_world::{GangLoad, Load};
 
 use crate::flags::Flags;
 use crate::{NOT_HEALED, output, refuse};

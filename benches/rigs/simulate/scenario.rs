@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use mobula::machine::Rng;
 use mobula_decisions::gossip::Record;
-use mobula_decisions::sim::World;
+use simulated_world::World;
 
 use crate::balance::{self, Balance};
 use crate::flags::{Fault, Flags};

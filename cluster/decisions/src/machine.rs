@@ -5,7 +5,7 @@
 //! `gossip`, `placement` and the supervision strategies are pure decision logic: they never read a
 //! clock, open a socket, start a task or use thread-local randomness. A [`Machine`] receives the
 //! time and an input, and returns what should happen. A node drives machines with libp2p and tokio,
-//! and `sim` drives the same code with a queue of simulated events.
+//! and `tests/world` drives the same code with a queue of simulated events.
 //!
 //! Invariants:
 //! - **C-1** A machine never panics, whatever inputs it receives, in any order and at any time.

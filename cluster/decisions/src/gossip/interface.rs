@@ -32,7 +32,6 @@ impl Peer for u32 {
 
 /// The inputs of [`Gossip`](super::Gossip).
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Input<P> {
     /// Time passed; see [`Machine::poll_timeout`](crate::machine::Machine::poll_timeout).
     Tick,

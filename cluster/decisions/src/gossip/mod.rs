@@ -146,7 +146,8 @@ impl<P: Peer> Gossip<P> {
     }
 
     /// Keeps the profile of this node unpublished, for simulations that skip the joins of their nodes.
-    pub(crate) fn without_profile(mut self) -> Self {
+    #[must_use]
+    pub fn without_profile(mut self) -> Self {
         self.publishes_profile = false;
         self
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mobula_decisions::gossip::Config;
 use mobula_decisions::machine::Time;
-use mobula_decisions::sim::{Chaos, World};
+use simulated_world::{Chaos, World};
 
 use crate::invariants::{Always, views_agree};
 use crate::support::{first_seed, seconds, with_seed};

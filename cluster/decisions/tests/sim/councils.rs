@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use mobula_decisions::council::{Council, Input, Message, Output};
 use mobula_decisions::machine::{Machine, Time};
-use mobula_decisions::sim::Reign;
+use simulated_world::Reign;
 
 use crate::support::{first_seed, seconds, with_seed};
 

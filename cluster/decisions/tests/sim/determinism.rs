@@ -1,8 +1,8 @@
-//! SW-1, C-2: a run is a function of its seed.
+//! C-2: a run is a function of its seed.
 
 use std::time::Duration;
 
-use mobula_decisions::sim::{Chaos, World};
+use simulated_world::{Chaos, World};
 
 use crate::support::{seconds, settled};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mobula_decisions::gossip::{Event, State, Trust};
 use mobula_decisions::machine::Rng;
-use mobula_decisions::sim::World;
+use simulated_world::World;
 
 use crate::support::{all_agree, declared_dead, first_seed, seconds, settled, with_seed};
 

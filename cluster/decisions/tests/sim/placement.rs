@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mobula_decisions::sim::{GangLoad, Load};
+use simulated_world::{GangLoad, Load};
 
 use crate::support::{first_seed, seconds, with_seed};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mobula_actors::demand::amounts::PARTS_PREFIX;
 use mobula_decisions::gossip::{CounterRecord, LABELS_MAX, Record};
-use mobula_decisions::sim::World;
+use simulated_world::World;
 
 use crate::support::{first_seed, seconds, settled, with_seed};
 

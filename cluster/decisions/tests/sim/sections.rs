@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mobula_decisions::gossip::{Config, Event, FULL_MESH_LABEL, Record};
-use mobula_decisions::sim::World;
+use simulated_world::World;
 
 use crate::support::{
     all_agree, death_known, declared_dead, first_seed, seconds, settled, with_seed,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mobula_decisions::gossip::{Config, Event};
 use mobula_decisions::machine::Time;
-use mobula_decisions::sim::World;
+use simulated_world::World;
 
 pub(crate) use crate::invariants::views_agree as all_agree;
 

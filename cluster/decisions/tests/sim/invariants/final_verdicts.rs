@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use mobula_decisions::gossip::Event;
-use mobula_decisions::sim::Seen;
+use simulated_world::Seen;
 
 /// The largest life of each node that each life of an observer has seen the end of.
 #[derive(Debug, Default)]

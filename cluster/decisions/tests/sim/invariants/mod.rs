@@ -12,7 +12,7 @@ mod views_agree;
 use std::collections::BTreeMap;
 
 use mobula_decisions::gossip::Row;
-use mobula_decisions::sim::{Seen, World};
+use simulated_world::{Seen, World};
 
 pub use views_agree::views_agree;
 

@@ -3,7 +3,7 @@
 //! Source: R. van Renesse and others, "Efficient Reconciliation and Flow Control for Anti-Entropy
 //! Protocols", 2008: versions of a key only grow, and a delta has what is newer.
 
-use mobula_decisions::sim::World;
+use simulated_world::World;
 
 use super::Held;
 

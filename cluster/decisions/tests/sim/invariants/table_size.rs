@@ -2,7 +2,7 @@
 //!
 //! Source: the notes on testing, invariant 9: memory per node within a constant times the nodes.
 
-use mobula_decisions::sim::World;
+use simulated_world::World;
 
 pub fn look(world: &World) -> Result<(), String> {
     for node in world.running() {

@@ -4,7 +4,7 @@
 //! Replicated Database Maintenance", 1987: anti-entropy makes all copies equal in the end.
 
 use mobula_decisions::gossip::State;
-use mobula_decisions::sim::World;
+use simulated_world::World;
 
 use super::Written;
 

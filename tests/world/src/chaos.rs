@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::world::World;
-use crate::gossip::Record;
-use crate::machine::Rng;
+use crate::world::World;
+use mobula_decisions::gossip::Record;
+use mobula_decisions::machine::Rng;
 
 /// The longest quiet between two faults.
 const QUIET_MAX: Duration = Duration::from_secs(2);
@@ -26,7 +26,6 @@ pub struct Chaos {
 impl Chaos {
     /// Faults for a world of `nodes` nodes.
     #[must_use]
-    #[inline]
     pub fn new(seed: u64, nodes: u32) -> Self {
         Self {
             rng: Rng::new(seed ^ 0xC4A0_5000),
@@ -37,7 +36,6 @@ impl Chaos {
     }
 
     /// Makes one fault or ends one, then lets up to 2 s pass.
-    #[inline]
     pub fn strike(&mut self, world: &mut World) {
         let nodes = self.nodes.into();
         let node = self.rng.below(nodes) as u32;
@@ -63,7 +61,6 @@ impl Chaos {
     }
 
     /// A node has more or less room than before.
-    #[inline]
     fn offer(&mut self, world: &mut World, node: u32) {
         let record = Record {
             cpu_milli_total: CPU_MILLI,
@@ -74,14 +71,12 @@ impl Chaos {
         world.offer(node, record);
     }
 
-    #[inline]
     fn resume(&mut self, world: &mut World) {
         if let Some(node) = self.paused.pop_first() {
             world.resume(node);
         }
     }
 
-    #[inline]
     fn heal(&mut self, world: &mut World) {
         if let Some((a, b)) = self.cuts.pop_first() {
             world.heal(a, b);
@@ -89,7 +84,6 @@ impl Chaos {
     }
 
     /// Ends all faults; every node runs from here on.
-    #[inline]
     pub fn repair(&mut self, world: &mut World) {
         while !self.cuts.is_empty() {
             self.heal(world);

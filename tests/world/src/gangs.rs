@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use super::agenda::Agenda;
-use super::ground::{DELAY, DEVICES, Ground, exponential, kinds, request, task_demand};
-use super::placing::ANSWERED_WITHIN;
-use super::trace::Trace;
-use crate::machine::{Rng, SharedMap, Time};
-use crate::placement::{Candidate, Debits, Gang, GangStep, Layout, Verdict};
+use crate::agenda::Agenda;
+use crate::ground::{DELAY, DEVICES, Ground, exponential, kinds, request, task_demand};
+use crate::placing::ANSWERED_WITHIN;
+use crate::trace::Trace;
+use mobula_decisions::machine::{Rng, SharedMap, Time};
+use mobula_decisions::placement::{Candidate, Debits, Gang, GangStep, Layout, Verdict};
 
 /// Gangs that begin at the same moment.
 const BURST: u32 = 8;
@@ -65,7 +65,6 @@ pub struct GangWaits {
 impl GangLoad {
     /// Runs it.
     #[must_use]
-    #[inline]
     pub fn run(self, seed: u64) -> GangWaits {
         let kinds = kinds();
         let mut world = Gangs::new(self, seed, &kinds);
@@ -120,7 +119,6 @@ struct Gangs<'a> {
 }
 
 impl<'a> Gangs<'a> {
-    #[inline]
     fn new(load: GangLoad, seed: u64, kinds: &'a [String]) -> Self {
         let ground = Ground::new(load.nodes);
         let mut world = Self {
@@ -146,7 +144,6 @@ impl<'a> Gangs<'a> {
         world
     }
 
-    #[inline]
     fn handle(&mut self, event: Event) {
         match event {
             Event::Arrive => self.arrive(),
@@ -170,7 +167,6 @@ impl<'a> Gangs<'a> {
         }
     }
 
-    #[inline]
     fn arrive(&mut self) {
         for _ in 0..BURST {
             if self.arrived == self.load.gangs {
@@ -197,7 +193,6 @@ impl<'a> Gangs<'a> {
     }
 
     /// A layout, and how many members; no more on one node than it has places.
-    #[inline]
     fn draw(&mut self) -> (Layout, usize) {
         let (least, most) = MEMBERS;
         let layouts = [Layout::Pack, Layout::Spread, Layout::StrictSpread, Layout::StrictPack];
@@ -206,7 +201,6 @@ impl<'a> Gangs<'a> {
         (layout, (least + self.rng.below(most - least + 1)) as usize)
     }
 
-    #[inline]
     fn step(&mut self, number: u64) {
         loop {
             let Some(placing) = self.placing.get_mut(&number) else { return };
@@ -243,7 +237,6 @@ impl<'a> Gangs<'a> {
         }
     }
 
-    #[inline]
     fn asked(&mut self, number: u64, node: u32, id: u128) {
         let Some(placing) = self.placing.get(&number) else { return };
         // The members of a gang are alike.
@@ -259,7 +252,6 @@ impl<'a> Gangs<'a> {
         self.agenda.after(DELAY, Event::Answered(number, verdict));
     }
 
-    #[inline]
     fn unanswered(&mut self, number: u64, id: u128) {
         let Some(placing) = self.placing.get_mut(&number) else { return };
         // It may have been given up meanwhile.
@@ -269,7 +261,6 @@ impl<'a> Gangs<'a> {
         }
     }
 
-    #[inline]
     fn answered(&mut self, number: u64, verdict: Verdict) {
         let Some(placing) = self.placing.get_mut(&number) else { return };
         match verdict {
@@ -279,7 +270,6 @@ impl<'a> Gangs<'a> {
         self.step(number);
     }
 
-    #[inline]
     fn start(&mut self, members: &[(u32, u128)]) {
         for (node, id) in members {
             assert!(
@@ -291,7 +281,6 @@ impl<'a> Gangs<'a> {
         self.agenda.after(runs, Event::Release(members.iter().map(|(_, id)| *id).collect()));
     }
 
-    #[inline]
     fn waits(self) -> GangWaits {
         let placed = u32::try_from(self.placed.max(1)).unwrap_or(u32::MAX);
         let oversubscribed = self.ground.oversubscribed;

@@ -10,21 +10,21 @@ use std::time::Duration;
 use mobula_actors::demand::{Demand, PlaceStrategy};
 use mobula_actors::id::{ActorId, Epoch};
 
-use crate::machine::{Rng, SharedMap, Time};
-use crate::placement::{
+use mobula_decisions::machine::{Rng, SharedMap, Time};
+use mobula_decisions::placement::{
     Candidate, Capacity, Device, Ledger, RESERVATION_TTL, Request, Verdict, Where,
 };
 
 /// Devices of a node.
-pub(super) const DEVICES: usize = 8;
+pub(crate) const DEVICES: usize = 8;
 /// One way between two nodes.
-pub(super) const DELAY: Duration = Duration::from_micros(250);
+pub(crate) const DELAY: Duration = Duration::from_micros(250);
 /// Memory of a device.
 const VRAM_BYTES: u64 = 80_000_000_000;
 /// The least memory that a task takes.
 const VRAM_BYTES_MIN: f64 = 4_096.0;
 
-pub(super) struct Ground {
+pub(crate) struct Ground {
     ledgers: Vec<Ledger>,
     total: Capacity,
     versions: Vec<u64>,
@@ -33,7 +33,7 @@ pub(super) struct Ground {
     ends: BTreeSet<(Time, u128)>,
     /// What is on each device by the count of this simulation, apart from the books.
     on_devices: Vec<[Device; DEVICES]>,
-    pub(super) oversubscribed: u64,
+    pub(crate) oversubscribed: u64,
     /// The first thing in which the books and the count differ.
     broken: Option<String>,
 }
@@ -48,8 +48,7 @@ struct Held {
 
 impl Ground {
     /// Nodes with eight whole devices each, and nothing else to run out of.
-    #[inline]
-    pub(super) fn new(nodes: u32) -> Self {
+    pub(crate) fn new(nodes: u32) -> Self {
         let total = Capacity {
             devices: vec![Device::whole(VRAM_BYTES); DEVICES],
             actors: 1_000_000,
@@ -68,8 +67,7 @@ impl Ground {
     }
 
     /// A view of all nodes as they are now, for as long as it is kept.
-    #[inline]
-    pub(super) fn view<'a>(&self, kinds: &'a [String]) -> Vec<Candidate<'a, u32>> {
+    pub(crate) fn view<'a>(&self, kinds: &'a [String]) -> Vec<Candidate<'a, u32>> {
         let candidate = |(node, (version, ledger)): (u32, (&u64, &Ledger))| Candidate {
             node,
             version: *version,
@@ -85,8 +83,7 @@ impl Ground {
     }
 
     /// A node decides, by its own books.
-    #[inline]
-    pub(super) fn reserve(&mut self, now: Time, node: u32, id: u128, demand: &Demand) -> Verdict {
+    pub(crate) fn reserve(&mut self, now: Time, node: u32, id: u128, demand: &Demand) -> Verdict {
         self.expire(now);
         let verdict = self.ledgers[node as usize].reserve(now, id, actor(id), Epoch(1), demand);
         if let Verdict::Granted { device: Some(device), .. } = verdict {
@@ -97,8 +94,7 @@ impl Ground {
     }
 
     /// A question comes again: it gets the first answer, and nothing changes.
-    #[inline]
-    pub(super) fn repeat(
+    pub(crate) fn repeat(
         &mut self,
         now: Time,
         node: u32,
@@ -114,7 +110,6 @@ impl Ground {
         self.expect(same, || format!("{node} took question {id} for a new one"));
     }
 
-    #[inline]
     fn take(&mut self, id: u128, held: Held) {
         let on = &mut self.on_devices[held.node as usize][held.device as usize];
         on.gpu_milli += held.demand.gpu_milli;
@@ -126,8 +121,7 @@ impl Ground {
     }
 
     /// Starts what was reserved; false when its time was over.
-    #[inline]
-    pub(super) fn start(&mut self, now: Time, node: u32, id: u128) -> bool {
+    pub(crate) fn start(&mut self, now: Time, node: u32, id: u128) -> bool {
         self.expire(now);
         let started = self.ledgers[node as usize].start(now, id).is_ok();
         let open = self.held.get_mut(&id).and_then(|held| held.until.take());
@@ -139,8 +133,7 @@ impl Ground {
     }
 
     /// Ends what was started, or gives up what was reserved.
-    #[inline]
-    pub(super) fn release(&mut self, now: Time, id: u128) {
+    pub(crate) fn release(&mut self, now: Time, id: u128) {
         self.expire(now);
         let Some(held) = self.held.get(&id) else { return };
         let (node, started) = (held.node, held.until.is_none());
@@ -152,7 +145,6 @@ impl Ground {
     }
 
     /// What was reserved, and is neither started nor given up in time, is free again.
-    #[inline]
     fn expire(&mut self, now: Time) {
         while let Some((_, id)) = self.ends.first().copied().filter(|(until, _)| *until <= now) {
             if let Some(held) = self.held.get(&id) {
@@ -162,7 +154,6 @@ impl Ground {
         }
     }
 
-    #[inline]
     fn give_back(&mut self, id: u128) {
         let Some(Held { node, device, demand, until, .. }) = self.held.remove(&id) else { return };
         if let Some(until) = until {
@@ -174,7 +165,6 @@ impl Ground {
         self.versions[node as usize] += 1;
     }
 
-    #[inline]
     fn expect(&mut self, holds: bool, broken: impl FnOnce() -> String) {
         if !holds {
             self.broken.get_or_insert_with(broken);
@@ -183,8 +173,7 @@ impl Ground {
 
     /// The books once nothing runs and all reservations have ended: how many are held all the same
     /// by the count of this simulation, and what did not hold.
-    #[inline]
-    pub(super) fn close(mut self, now: Time) -> (usize, Option<String>) {
+    pub(crate) fn close(mut self, now: Time) -> (usize, Option<String>) {
         let end = now.after(RESERVATION_TTL);
         self.expire(end);
         for (node, ledger) in self.ledgers.iter_mut().enumerate() {
@@ -198,19 +187,16 @@ impl Ground {
     }
 }
 
-#[inline]
 fn actor(id: u128) -> ActorId {
     ActorId { origin: 0, number: id as u64 }
 }
 
 /// The kinds that every node hosts.
-#[inline]
-pub(super) fn kinds() -> Vec<String> {
+pub(crate) fn kinds() -> Vec<String> {
     vec!["task".to_owned()]
 }
 
-#[inline]
-pub(super) fn request(demand: Demand) -> Request<u32> {
+pub(crate) fn request(demand: Demand) -> Request<u32> {
     Request {
         kind: "task".to_owned(),
         demand,
@@ -222,14 +208,12 @@ pub(super) fn request(demand: Demand) -> Request<u32> {
 }
 
 /// One whole device, and memory whose logarithm is uniform.
-#[inline]
-pub(super) fn task_demand(rng: &mut Rng) -> Demand {
+pub(crate) fn task_demand(rng: &mut Rng) -> Demand {
     let bytes = VRAM_BYTES_MIN * (VRAM_BYTES as f64 / VRAM_BYTES_MIN).powf(rng.unit());
     Demand::gpu(1.0).vram((bytes as u64).min(VRAM_BYTES))
 }
 
 /// An exponential time of this mean.
-#[inline]
-pub(super) fn exponential(rng: &mut Rng, mean: Duration) -> Duration {
+pub(crate) fn exponential(rng: &mut Rng, mean: Duration) -> Duration {
     mean.mul_f64(-(1.0 - rng.unit()).ln())
 }

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::agenda::Agenda;
-use super::trace::Trace;
-use crate::council::{Council, Input, Message, Output};
-use crate::machine::{Machine, Rng, Time};
+use crate::agenda::Agenda;
+use crate::trace::Trace;
+use mobula_decisions::council::{Council, Input, Message, Output};
+use mobula_decisions::machine::{Machine, Rng, Time};
 
 /// A tree on nodes that fail.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,6 @@ pub struct Reigned {
 impl Reign {
     /// Runs it, and a while longer without faults.
     #[must_use]
-    #[inline]
     pub fn run(self, seed: u64) -> Reigned {
         let mut world = Councils::new(self, seed);
         world.run();
@@ -112,7 +111,6 @@ struct Councils {
 const NODES_MAX: u32 = 100;
 
 impl Councils {
-    #[inline]
     fn new(reign: Reign, seed: u64) -> Self {
         let mut world = Self {
             reign,
@@ -141,7 +139,6 @@ impl Councils {
         world
     }
 
-    #[inline]
     fn begin(&mut self, node: u32) {
         self.boots += 1;
         let id = self.boots * NODES_MAX + node;
@@ -150,7 +147,6 @@ impl Councils {
         self.lives.insert(id, Life { council, gone, hanging: None, written });
     }
 
-    #[inline]
     fn run(&mut self) {
         let end = Time(0).after(self.reign.faulty + QUIET);
         while self.broken.is_none() && self.agenda.now() < end {
@@ -160,7 +156,6 @@ impl Councils {
         }
     }
 
-    #[inline]
     fn happen(&mut self, event: Event) {
         match event {
             Event::Deliver { from, to, connection, message } => {
@@ -190,7 +185,6 @@ impl Councils {
     }
 
     /// Whether what `from` sends reaches `to`.
-    #[inline]
     fn hears(&self, to: u32, from: u32) -> bool {
         let holds_dead = |a: u32, b: u32| self.lives.get(&a).is_none_or(|a| a.gone.contains(&b));
         let apart = self.cut.as_ref().is_some_and(|(_, side)| {
@@ -199,7 +193,6 @@ impl Councils {
         !apart && !holds_dead(to, from) && !holds_dead(from, to)
     }
 
-    #[inline]
     fn feed(&mut self, id: u32, input: Input<u32>) {
         let now = self.agenda.now();
         let Some(life) = self.lives.get_mut(&id) else { return };
@@ -221,7 +214,6 @@ impl Councils {
         }
     }
 
-    #[inline]
     fn carry_out(&mut self, id: u32, output: Output<u32>) {
         match output {
             Output::Send(to, message) => {
@@ -249,7 +241,6 @@ impl Councils {
     }
 
     /// CO-1: whoever is root is so alone in its term.
-    #[inline]
     fn look_at_root(&mut self, id: u32) {
         let Some(life) = self.lives.get(&id) else { return };
         let Some(term) = life.council.term() else { return };
@@ -261,7 +252,6 @@ impl Councils {
     }
 
     /// CO-2, CO-3: what was held in a term is there in all later ones, whenever that became known.
-    #[inline]
     fn look_at_terms(&mut self) {
         for (term, held) in &self.held {
             let lost = self.terms.range(term + 1..).find(|(_, (_, begun))| begun < held);
@@ -272,7 +262,6 @@ impl Councils {
         }
     }
 
-    #[inline]
     fn write(&mut self, id: u32) {
         let Some(life) = self.lives.get_mut(&id) else { return };
         if !life.council.rules() {
@@ -289,7 +278,6 @@ impl Councils {
         self.feed(id, Input::Eligible(eligible));
     }
 
-    #[inline]
     fn fail(&mut self) {
         if self.agenda.now() >= Time(0).after(self.reign.faulty) {
             return;
@@ -324,7 +312,6 @@ impl Councils {
     }
 
     /// A life ends, and another one of its node begins later.
-    #[inline]
     fn end(&mut self, id: u32) {
         if self.lives.remove(&id).is_some() {
             self.dead.insert(id);
@@ -335,7 +322,6 @@ impl Councils {
     }
 
     /// All others hear that a life is dead, each in its time.
-    #[inline]
     fn bury(&mut self, dead: u32, after: Duration) {
         let others: Vec<u32> = self.lives.keys().copied().filter(|life| *life != dead).collect();
         for life in others {
@@ -344,14 +330,12 @@ impl Councils {
         }
     }
 
-    #[inline]
     fn sides(&self, side: &BTreeSet<u32>) -> [Vec<u32>; 2] {
         let (one, other) = self.lives.keys().partition(|life| side.contains(&(**life % NODES_MAX)));
         [one, other]
     }
 
     /// Two or more on a side hold the other one dead.
-    #[inline]
     fn condemn(&mut self, cut: u64) {
         let Some((_, side)) = self.cut.clone().filter(|(number, _)| *number == cut) else { return };
         let [one, other] = self.sides(&side);
@@ -363,7 +347,6 @@ impl Councils {
     }
 
     /// The sides meet: if they held each other dead, the smaller one gives in.
-    #[inline]
     fn heal(&mut self, cut: u64) {
         let Some((_, side)) = self.cut.take_if(|(number, _)| *number == cut) else { return };
         let [one, other] = self.sides(&side);
@@ -385,7 +368,6 @@ impl Councils {
         }
     }
 
-    #[inline]
     fn reigned(mut self) -> Reigned {
         let roots: Vec<u32> =
             self.lives.iter().filter(|(_, life)| life.council.rules()).map(|(id, _)| *id).collect();
@@ -406,7 +388,6 @@ impl Councils {
     }
 }
 
-#[inline]
 fn number(council: &Council<u32>) -> u64 {
     let bytes = council.fact(FACT).and_then(|value| value.as_ref().try_into().ok());
     bytes.map_or(0, u64::from_le_bytes)

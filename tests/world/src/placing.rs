@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use mobula_actors::demand::Demand;
 
-use super::agenda::Agenda;
-use super::ground::{DELAY, DEVICES, Ground, exponential, kinds, request, task_demand};
-use super::trace::Trace;
-use crate::machine::{Rng, SharedMap, SharedSort, Time};
-use crate::placement::{Attempt, Candidate, Debits, PLACED_WITHIN, Step, Verdict};
+use crate::agenda::Agenda;
+use crate::ground::{DELAY, DEVICES, Ground, exponential, kinds, request, task_demand};
+use crate::trace::Trace;
+use mobula_decisions::machine::{Rng, SharedMap, SharedSort, Time};
+use mobula_decisions::placement::{Attempt, Candidate, Debits, PLACED_WITHIN, Step, Verdict};
 
 /// What is placed, and on what.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +56,6 @@ pub struct Waits {
 impl Load {
     /// Runs it.
     #[must_use]
-    #[inline]
     pub fn run(self, seed: u64) -> Waits {
         let kinds = kinds();
         let mut world = Placements::new(self, seed, &kinds);
@@ -66,13 +65,12 @@ impl Load {
 }
 
 /// The time that a node has to say whether it has room.
-pub(super) const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+pub(crate) const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 /// Task times after which the load has become what it stays.
 const WARM: u32 = 5;
 
 impl Load {
     /// Whether a task that arrived then is counted.
-    #[inline]
     fn counts(&self, arrived: Time) -> bool {
         arrived > Time(0).after(self.task * WARM)
     }
@@ -118,7 +116,6 @@ struct Placements<'a> {
 }
 
 impl<'a> Placements<'a> {
-    #[inline]
     fn new(load: Load, seed: u64, kinds: &'a [String]) -> Self {
         let ground = Ground::new(load.nodes);
         let mut world = Self {
@@ -141,19 +138,16 @@ impl<'a> Placements<'a> {
         world
     }
 
-    #[inline]
     fn run(&mut self) {
         while let Some(event) = self.agenda.next() {
             self.handle(event);
         }
     }
 
-    #[inline]
     fn arriving(&self) -> bool {
         self.agenda.now() < Time(0).after(self.load.lasts)
     }
 
-    #[inline]
     fn handle(&mut self, event: Event) {
         match event {
             Event::Arrive => self.arrive(),
@@ -178,7 +172,6 @@ impl<'a> Placements<'a> {
         }
     }
 
-    #[inline]
     fn arrive(&mut self) {
         if !self.arriving() {
             return;
@@ -195,7 +188,6 @@ impl<'a> Placements<'a> {
         self.step(number);
     }
 
-    #[inline]
     fn step(&mut self, number: u64) {
         let Some(task) = self.tasks.get_mut(&number) else { return };
         let debits = &mut self.debits[task.home as usize];
@@ -208,7 +200,6 @@ impl<'a> Placements<'a> {
         }
     }
 
-    #[inline]
     fn asked(&mut self, number: u64, target: u32) {
         let Some(task) = self.tasks.get(&number) else { return };
         self.asked += 1;
@@ -234,7 +225,6 @@ impl<'a> Placements<'a> {
         self.agenda.after(DELAY, Event::Answered(number, target, verdict));
     }
 
-    #[inline]
     fn answered(&mut self, number: u64, target: u32, verdict: &Verdict) {
         let Verdict::Rejected { free, .. } = verdict else { return self.over(number, true) };
         let Some(task) = self.tasks.get_mut(&number) else { return };
@@ -244,7 +234,6 @@ impl<'a> Placements<'a> {
         self.step(number);
     }
 
-    #[inline]
     fn over(&mut self, number: u64, placed: bool) {
         let Some(task) = self.tasks.remove(&number) else { return };
         if self.load.counts(task.arrived) {
@@ -253,7 +242,6 @@ impl<'a> Placements<'a> {
         }
     }
 
-    #[inline]
     fn waits(mut self) -> Waits {
         self.waits.shared_sort();
         let tasks = self.waits.len();

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::network::{Item, Network, Transit};
-use super::schedule::{Happening, Schedule};
-use super::trace::Trace;
-use crate::gossip::{Config, Event, Gossip, Input, Output, Peer, Record};
-use crate::machine::{Rng, SharedSort, Time};
+use crate::network::{Item, Network, Transit};
+use crate::schedule::{Happening, Schedule};
+use crate::trace::Trace;
+use mobula_decisions::gossip::{Config, Event, Gossip, Input, Output, Peer, Record};
+use mobula_decisions::machine::{Rng, SharedSort, Time};
 
 /// A starved process runs for at most so long before it waits again.
 const SLICE: Duration = Duration::from_millis(200);
@@ -27,44 +27,43 @@ pub struct Seen {
 }
 
 #[derive(Debug)]
-pub(super) struct Node {
+pub(crate) struct Node {
     /// Nothing while the process does not run.
-    pub(super) gossip: Option<Gossip<u32>>,
-    pub(super) boot: u64,
-    pub(super) record: Record,
+    pub(crate) gossip: Option<Gossip<u32>>,
+    pub(crate) boot: u64,
+    pub(crate) record: Record,
     /// What came while the process was paused; nothing while it runs.
-    pub(super) backlog: Option<Vec<Input<u32>>>,
+    pub(crate) backlog: Option<Vec<Input<u32>>>,
     /// When its machine wants to be stepped.
-    pub(super) wanted_at: Option<Time>,
+    pub(crate) wanted_at: Option<Time>,
     /// The earliest wake that is scheduled.
-    pub(super) wake_at: Option<Time>,
+    pub(crate) wake_at: Option<Time>,
     /// The longest it has to wait for the processor, while it is starved.
-    pub(super) starved: Option<Duration>,
+    pub(crate) starved: Option<Duration>,
     /// Until then, dials to the process that ended are reset, not refused.
-    pub(super) dying_until: Time,
+    pub(crate) dying_until: Time,
 }
 
 /// Simulated nodes, numbered from 0, of which the first three are seeds.
 #[derive(Debug)]
 pub struct World {
-    pub(super) seed: u64,
-    pub(super) config: Config,
-    pub(super) now: Time,
-    pub(super) schedule: Schedule,
-    pub(super) nodes: Vec<Node>,
-    pub(super) network: Network,
-    pub(super) trace: Trace,
-    pub(super) seen: Vec<Seen>,
-    pub(super) bytes_sent: u64,
+    pub(crate) seed: u64,
+    pub(crate) config: Config,
+    pub(crate) now: Time,
+    pub(crate) schedule: Schedule,
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) network: Network,
+    pub(crate) trace: Trace,
+    pub(crate) seen: Vec<Seen>,
+    pub(crate) bytes_sent: u64,
     /// Empty, but for the memory that it has.
-    pub(super) out: Vec<Output<u32>>,
+    pub(crate) out: Vec<Output<u32>>,
     rng: Rng,
 }
 
 impl World {
     /// A world of `nodes` nodes, none of which runs yet.
     #[must_use]
-    #[inline]
     pub fn new(seed: u64, nodes: u32, config: Config) -> Self {
         let node = |number: u32| Node {
             gossip: None,
@@ -93,54 +92,46 @@ impl World {
 
     /// What time it is.
     #[must_use]
-    #[inline]
     pub fn now(&self) -> Time {
         self.now
     }
 
-    /// The hash of everything that happened so far (SW-1).
+    /// The hash of everything that happened so far.
     #[must_use]
-    #[inline]
     pub fn trace(&self) -> u64 {
         self.trace.value()
     }
 
     /// The events of all nodes, in order, that were not taken out.
     #[must_use]
-    #[inline]
     pub fn seen(&self) -> &[Seen] {
         &self.seen
     }
 
     /// The events since this was called last, in order; [`seen`](Self::seen) has no more of them.
-    #[inline]
     pub fn take_seen(&mut self) -> Vec<Seen> {
         std::mem::take(&mut self.seen)
     }
 
     /// All bytes that nodes sent so far.
     #[must_use]
-    #[inline]
     pub fn bytes_sent(&self) -> u64 {
         self.bytes_sent
     }
 
     /// The machine of a node that runs or is paused.
     #[must_use]
-    #[inline]
     pub fn gossip(&self, node: u32) -> Option<&Gossip<u32>> {
         self.nodes.get(node as usize)?.gossip.as_ref()
     }
 
     /// The life that a node is in, or was in last; zero before its first.
     #[must_use]
-    #[inline]
     pub fn boot(&self, node: u32) -> u64 {
         self.nodes.get(node as usize).map_or(0, |node| node.boot)
     }
 
     /// The nodes whose process exists, paused ones included.
-    #[inline]
     pub fn running(&self) -> impl Iterator<Item = u32> + '_ {
         let runs = |(number, node): (usize, &Node)| node.gossip.as_ref().map(|_| number as u32);
         self.nodes.iter().enumerate().filter_map(runs)
@@ -148,13 +139,11 @@ impl World {
 
     /// How many nodes there are, running or not.
     #[must_use]
-    #[inline]
     pub fn size(&self) -> u32 {
         self.nodes.len() as u32
     }
 
     /// Starts every node that does not run.
-    #[inline]
     pub fn start_all(&mut self) {
         for node in 0..self.nodes.len() as u32 {
             self.start(node);
@@ -163,7 +152,6 @@ impl World {
 
     /// Starts every node at once in its first life, each with the table of all: what a cluster is
     /// like some time after its nodes have joined. They only have to connect.
-    #[inline]
     pub fn start_acquainted(&mut self) {
         let mut all: Vec<(u32, String)> =
             (0..self.nodes.len() as u32).map(|node| (node, node.to_string())).collect();
@@ -177,7 +165,6 @@ impl World {
     }
 
     /// Starts a process with the next boot; nothing when it runs.
-    #[inline]
     pub fn start(&mut self, node: u32) {
         if self.start_with(node, |gossip| gossip) {
             self.dial_seeds(node, self.boot(node));
@@ -185,7 +172,6 @@ impl World {
     }
 
     /// Starts a process after `prepare` had its machine; false when it runs.
-    #[inline]
     fn start_with(&mut self, node: u32, prepare: impl FnOnce(Gossip<u32>) -> Gossip<u32>) -> bool {
         let seed = Rng::new(self.seed.wrapping_add(u64::from(node) << 32)).next_u64();
         let config = Config { address: node.to_string(), ..self.config.clone() };
@@ -202,14 +188,12 @@ impl World {
     }
 
     /// Kills a process: its connections close, dials to it are refused.
-    #[inline]
     pub fn crash(&mut self, node: u32) {
         self.end(node, false);
     }
 
     /// Kills a process whose system continues taking connections for it, and resets them, for a
     /// while.
-    #[inline]
     pub fn crash_slowly(&mut self, node: u32, dying: Duration) {
         let until = self.now.after(dying);
         if let Some(entry) = self.nodes.get_mut(node as usize) {
@@ -219,14 +203,12 @@ impl World {
     }
 
     /// A process says good-bye and ends.
-    #[inline]
     pub fn leave(&mut self, node: u32) {
         self.tell(node, Input::Leave);
         self.end(node, true);
     }
 
     /// Stops a process without ending it: its connections stay, and it hears nothing.
-    #[inline]
     pub fn pause(&mut self, node: u32) {
         if let Some(entry) = self.nodes.get_mut(node as usize).filter(|n| n.gossip.is_some()) {
             entry.backlog.get_or_insert_with(Vec::new);
@@ -234,7 +216,6 @@ impl World {
     }
 
     /// Lets a paused process go on: everything that came meanwhile, it hears now.
-    #[inline]
     pub fn resume(&mut self, node: u32) {
         let entry = self.nodes.get_mut(node as usize);
         for input in entry.and_then(|entry| entry.backlog.take()).unwrap_or_default() {
@@ -245,7 +226,6 @@ impl World {
 
     /// Takes the processor from a process most of the time: it runs for at most 200 ms, then waits
     /// for at most `longest`.
-    #[inline]
     pub fn starve(&mut self, node: u32, longest: Duration) {
         let boot = self.boot(node);
         if let Some(entry) = self.nodes.get_mut(node as usize).filter(|n| n.gossip.is_some())
@@ -256,7 +236,6 @@ impl World {
     }
 
     /// Gives a starved process the processor back.
-    #[inline]
     pub fn feed(&mut self, node: u32) {
         let starved = self.nodes.get_mut(node as usize).and_then(|entry| entry.starved.take());
         if starved.is_some() {
@@ -265,14 +244,12 @@ impl World {
     }
 
     /// Silences both directions between two nodes.
-    #[inline]
     pub fn cut(&mut self, a: u32, b: u32) {
         self.network.silence(a, b);
         self.network.silence(b, a);
     }
 
     /// Ends the silence between two nodes.
-    #[inline]
     pub fn heal(&mut self, a: u32, b: u32) {
         let held = self.network.heal(self.now, a, b);
         for transit in held.into_iter().chain(self.network.heal(self.now, b, a)) {
@@ -281,19 +258,16 @@ impl World {
     }
 
     /// Silences a node towards everybody.
-    #[inline]
     pub fn isolate(&mut self, node: u32) {
         (0..self.nodes.len() as u32).filter(|&peer| peer != node).for_each(|p| self.cut(node, p));
     }
 
     /// Ends the silence of a node towards everybody.
-    #[inline]
     pub fn rejoin(&mut self, node: u32) {
         (0..self.nodes.len() as u32).filter(|&peer| peer != node).for_each(|p| self.heal(node, p));
     }
 
     /// What a node offers from now on, in this life and the next.
-    #[inline]
     pub fn offer(&mut self, node: u32, record: Record) {
         if let Some(entry) = self.nodes.get_mut(node as usize) {
             entry.record = record.clone();
@@ -302,13 +276,11 @@ impl World {
     }
 
     /// Delivers bytes to `to` as if the connected peer `from` had sent them.
-    #[inline]
     pub fn inject(&mut self, from: u32, to: u32, bytes: Bytes) {
         self.tell(to, Input::Frame { from, bytes });
     }
 
     /// Lets time pass.
-    #[inline]
     pub fn run_for(&mut self, time: Duration) {
         let end = self.now.after(time);
         while let Some((at, happening)) = self.schedule.pop_until(end) {
@@ -319,7 +291,6 @@ impl World {
     }
 
     /// Lets time pass until `done`, looked at every 10 ms; false when `limit` passed first.
-    #[inline]
     pub fn run_until(&mut self, limit: Duration, done: impl Fn(&Self) -> bool) -> bool {
         let end = self.now.after(limit);
         while !done(self) {
@@ -331,7 +302,6 @@ impl World {
         true
     }
 
-    #[inline]
     fn happen(&mut self, happening: Happening) {
         match happening {
             Happening::Arrival(transit) => {
@@ -357,7 +327,6 @@ impl World {
         }
     }
 
-    #[inline]
     fn wake(&mut self, node: u32) {
         let Some(entry) = self.nodes.get_mut(node as usize) else { return };
         if entry.wake_at == Some(self.now) {
@@ -369,8 +338,7 @@ impl World {
 
     /// Sees to it that a wake comes no later than the machine wants one. One that comes too early
     /// only schedules the next.
-    #[inline]
-    pub(super) fn schedule_wake(&mut self, node: u32) {
+    pub(crate) fn schedule_wake(&mut self, node: u32) {
         let Some(entry) = self.nodes.get_mut(node as usize) else { return };
         let Some(wanted) = entry.wanted_at.filter(|_| entry.backlog.is_none()) else { return };
         if entry.wake_at.is_none_or(|at| at > wanted) {
@@ -381,7 +349,6 @@ impl World {
 
     /// A starved process runs for a short while and then waits, by chance nearly as long as it can
     /// have to.
-    #[inline]
     fn slice(&mut self, node: u32, boot: u64) {
         let Some(entry) = self.nodes.get(node as usize).filter(|n| n.boot == boot) else { return };
         let Some(longest) = entry.starved else { return };
@@ -396,8 +363,7 @@ impl World {
         self.schedule.push(self.now.after(time), Happening::Slice { node, boot });
     }
 
-    #[inline]
-    pub(super) fn end(&mut self, node: u32, bye: bool) {
+    pub(crate) fn end(&mut self, node: u32, bye: bool) {
         if let Some(entry) = self.nodes.get_mut(node as usize) {
             entry.gossip = None;
             entry.backlog = None;
@@ -410,8 +376,7 @@ impl World {
         }
     }
 
-    #[inline]
-    pub(super) fn close(&mut self, node: u32, peer: u32, bye: bool) {
+    pub(crate) fn close(&mut self, node: u32, peer: u32, bye: bool) {
         if let Some(transit) = self.network.send(self.now, node, peer, Item::Close { bye }) {
             self.schedule.push(transit.at, Happening::Arrival(transit));
         }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::network::Item;
-use super::schedule::Happening;
-use super::world::{Seen, World};
-use crate::gossip::{Event, Input, Output};
-use crate::machine::{Machine, Time};
+use crate::network::Item;
+use crate::schedule::Happening;
+use crate::world::{Seen, World};
+use mobula_decisions::gossip::{Event, Input, Output};
+use mobula_decisions::machine::{Machine, Time};
 
 /// A dial into silence ends after this long.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -17,8 +17,7 @@ const SEEDS: u32 = 3;
 
 impl World {
     /// Dials the seeds while the node is alone.
-    #[inline]
-    pub(super) fn dial_seeds(&mut self, node: u32, boot: u64) {
+    pub(crate) fn dial_seeds(&mut self, node: u32, boot: u64) {
         let alone = self.network.peers(node).next().is_none();
         if self.boot(node) != boot || self.gossip(node).is_none() || !alone {
             return;
@@ -29,15 +28,13 @@ impl World {
         self.schedule.push(self.now.after(SEED_PERIOD), Happening::Seed { node, boot });
     }
 
-    #[inline]
     fn dial(&mut self, node: u32, to: u32) {
         let boot = self.boot(node);
         let at = self.now.after(self.network.delay());
         self.schedule.push(at, Happening::Dial { node, boot, to });
     }
 
-    #[inline]
-    pub(super) fn dial_arrives(&mut self, node: u32, boot: u64, to: u32) {
+    pub(crate) fn dial_arrives(&mut self, node: u32, boot: u64, to: u32) {
         if self.boot(node) != boot || self.gossip(node).is_none() {
             return;
         }
@@ -61,15 +58,13 @@ impl World {
         self.tell_connected(node, to);
     }
 
-    #[inline]
     fn tell_connected(&mut self, node: u32, key: u32) {
         let (boot, address) = (self.boot(key), key.to_string());
         self.tell(node, Input::Connected { key, boot, address });
     }
 
     /// Steps a machine and does what it wants done.
-    #[inline]
-    pub(super) fn tell(&mut self, node: u32, input: Input<u32>) {
+    pub(crate) fn tell(&mut self, node: u32, input: Input<u32>) {
         let now = self.now;
         let Some(entry) = self.nodes.get_mut(node as usize) else { return };
         let Some(gossip) = entry.gossip.as_mut() else { return };
@@ -90,7 +85,6 @@ impl World {
         self.out = out;
     }
 
-    #[inline]
     fn carry_out(&mut self, node: u32, output: Output<u32>) {
         match output {
             Output::Send { to, bytes } => {
@@ -118,7 +112,6 @@ impl World {
     }
 
     /// The driver drops its connection to a life that is over.
-    #[inline]
     fn end_connection(&mut self, node: u32, key: u32) {
         if self.network.is_open(node, key) {
             self.close(node, key, false);
@@ -127,7 +120,6 @@ impl World {
     }
 }
 
-#[inline]
 fn kind_and_length(input: &Input<u32>) -> (u64, u64) {
     match input {
         Input::Tick => (0, 0),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::machine::{Rng, Time};
+use mobula_decisions::machine::{Rng, Time};
 
 /// The shortest way between two nodes.
 const DELAY: Duration = Duration::from_micros(200);
@@ -14,20 +14,20 @@ const JITTER: Duration = Duration::from_micros(800);
 
 /// What a connection carries.
 #[derive(Clone, Debug)]
-pub(super) enum Item {
+pub(crate) enum Item {
     Frame(Bytes),
     Close { bye: bool },
 }
 
 /// An item on its way; the world delivers it at `at` if the connection is still there.
 #[derive(Clone, Debug)]
-pub(super) struct Transit {
-    pub(super) at: Time,
-    pub(super) from: u32,
-    pub(super) to: u32,
+pub(crate) struct Transit {
+    pub(crate) at: Time,
+    pub(crate) from: u32,
+    pub(crate) to: u32,
     link: usize,
     connection: u64,
-    pub(super) item: Item,
+    pub(crate) item: Item,
 }
 
 /// One end of a connection, and what it sends.
@@ -51,7 +51,7 @@ struct Link {
 
 /// All connections, at most one per pair of nodes, and the directions that are silent.
 #[derive(Debug)]
-pub(super) struct Network {
+pub(crate) struct Network {
     rng: Rng,
     links: Vec<Link>,
     /// For each node whom it is linked with, in order, and by which link.
@@ -62,7 +62,7 @@ pub(super) struct Network {
 }
 
 impl Network {
-    pub(super) fn new(seed: u64, nodes: u32) -> Self {
+    pub(crate) fn new(seed: u64, nodes: u32) -> Self {
         let peers = (0..nodes).map(|_| Vec::new()).collect();
         let silent = (0..nodes).map(|_| BTreeMap::new()).collect();
         Self { rng: Rng::new(seed), links: Vec::new(), peers, silent, opened: 0 }
@@ -75,7 +75,7 @@ impl Network {
     }
 
     /// To whom `node` has an open end of a connection.
-    pub(super) fn peers(&self, node: u32) -> impl Iterator<Item = u32> {
+    pub(crate) fn peers(&self, node: u32) -> impl Iterator<Item = u32> {
         let peers = self.peers.get(node as usize).into_iter().flatten();
         let open =
             move |(peer, link): &&(u32, usize)| self.links[*link].ends[side(node, *peer)].open;
@@ -83,21 +83,21 @@ impl Network {
     }
 
     /// How long one item takes.
-    pub(super) fn delay(&mut self) -> Duration {
+    pub(crate) fn delay(&mut self) -> Duration {
         DELAY + JITTER.mul_f64(self.rng.unit())
     }
 
     /// Whether `node` has an open end of a connection to `peer`.
-    pub(super) fn is_open(&self, node: u32, peer: u32) -> bool {
+    pub(crate) fn is_open(&self, node: u32, peer: u32) -> bool {
         self.link(node, peer).is_some_and(|link| self.links[link].ends[side(node, peer)].open)
     }
 
     /// Whether both ends of a connection are open.
-    pub(super) fn is_whole(&self, a: u32, b: u32) -> bool {
+    pub(crate) fn is_whole(&self, a: u32, b: u32) -> bool {
         self.is_open(a, b) && self.is_open(b, a)
     }
 
-    pub(super) fn is_silent(&self, a: u32, b: u32) -> bool {
+    pub(crate) fn is_silent(&self, a: u32, b: u32) -> bool {
         let silent = |from: u32, to| {
             self.silent.get(from as usize).is_some_and(|held| held.contains_key(&to))
         };
@@ -105,7 +105,7 @@ impl Network {
     }
 
     /// Opens a connection; what an older one between the two carried is lost.
-    pub(super) fn open(&mut self, a: u32, b: u32) {
+    pub(crate) fn open(&mut self, a: u32, b: u32) {
         self.opened += 1;
         let mut ends = [End { open: true, silent: false, last: Time(0) }; 2];
         for (from, to) in [(a, b), (b, a)] {
@@ -127,8 +127,8 @@ impl Network {
         }
     }
 
-    /// Puts an item on the way, or holds it while the direction is silent (SW-2, SW-3).
-    pub(super) fn send(&mut self, now: Time, from: u32, to: u32, item: Item) -> Option<Transit> {
+    /// Puts an item on the way, or holds it while the direction is silent.
+    pub(crate) fn send(&mut self, now: Time, from: u32, to: u32, item: Item) -> Option<Transit> {
         let delay = self.delay();
         let link = self.link(from, to)?;
         let Link { connection, ends } = &mut self.links[link];
@@ -148,7 +148,7 @@ impl Network {
 
     /// Whether the receiver still has the connection that the item travels on. A close that
     /// arrives also closes the receiver's end.
-    pub(super) fn arrives(&mut self, transit: &Transit) -> bool {
+    pub(crate) fn arrives(&mut self, transit: &Transit) -> bool {
         let Link { connection, ends } = &mut self.links[transit.link];
         let end = &mut ends[side(transit.to, transit.from)];
         if *connection != transit.connection || !end.open {
@@ -159,7 +159,7 @@ impl Network {
     }
 
     /// Silences one direction.
-    pub(super) fn silence(&mut self, from: u32, to: u32) {
+    pub(crate) fn silence(&mut self, from: u32, to: u32) {
         self.silent[from as usize].entry(to).or_default();
         if let Some(link) = self.link(from, to) {
             self.links[link].ends[side(from, to)].silent = true;
@@ -167,7 +167,7 @@ impl Network {
     }
 
     /// Ends the silence of one direction and puts what it held on the way.
-    pub(super) fn heal(&mut self, now: Time, from: u32, to: u32) -> Vec<Transit> {
+    pub(crate) fn heal(&mut self, now: Time, from: u32, to: u32) -> Vec<Transit> {
         let held = self.silent[from as usize].remove(&to).unwrap_or_default();
         let at = now.after(self.delay());
         let Some(link) = self.link(from, to) else { return Vec::new() };

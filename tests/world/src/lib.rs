@@ -1,7 +1,5 @@
 //! A deterministic world of simulated nodes: the production machines under virtual time.
 //!
-//! Internals: no promise of stability.
-//!
 //! The world owes the machines what the transport owes them: reliable ordered frames per
 //! connection, and connections that close or go silent. It carries encoded bytes, so that the
 //! limits of the wire are simulated too. It plays the driver's part: it dials, answers dials,
@@ -13,13 +11,8 @@
 //! Placement has scenarios of its own, without a network: [`Load`] and [`GangLoad`]. So have councils:
 //! [`Reign`].
 //!
-//! Every function that leads to a machine is `#[inline]`, so that only programs that simulate compile the
-//! machines for simulated nodes. They would be most of this crate's build time.
-//!
-//! Invariants:
-//! - **SW-1** Same seed and same calls, same [`World::trace`].
-//! - **SW-2** Frames of one connection arrive in the order sent; a close comes after them.
-//! - **SW-3** A silent link holds what was sent and delivers it when it heals.
+//! The same seed and the same calls give the same [`World::trace`]. The frames of one connection arrive in the
+//! order in which they were sent, and a close comes after them. A silent link holds its frames until it heals.
 
 mod agenda;
 mod chaos;

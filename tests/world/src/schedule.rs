@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use super::network::Transit;
-use crate::machine::Time;
+use crate::network::Transit;
+use mobula_decisions::machine::Time;
 
 /// A fine slot holds what is due within 2^6 µs, a coarse one what is due within 2^12 µs.
 const FINE_BITS: u32 = 6;
@@ -20,7 +20,7 @@ const FINE_SLOTS: u64 = 1 << (COARSE_BITS - FINE_BITS);
 const COARSE_SLOTS: u64 = 1 << 10;
 
 #[derive(Debug)]
-pub(super) enum Happening {
+pub(crate) enum Happening {
     Arrival(Transit),
     /// `node`'s dial, made in its life `boot`, reaches `to`.
     Dial {
@@ -53,7 +53,7 @@ type Slot = Vec<(Time, Happening)>;
 /// All that will happen. Slots have their entries in the order of making, but for the present fine
 /// one, which has its next at its end.
 #[derive(Debug)]
-pub(super) struct Schedule {
+pub(crate) struct Schedule {
     /// The slots of the present coarse slot.
     fine: Vec<Slot>,
     /// The slots behind it.
@@ -75,7 +75,7 @@ impl Default for Schedule {
 
 impl Schedule {
     /// `at` may be no earlier than what was taken out last.
-    pub(super) fn push(&mut self, at: Time, happening: Happening) {
+    pub(crate) fn push(&mut self, at: Time, happening: Happening) {
         let fine = (at.0 >> FINE_BITS).max(self.present);
         let ahead = coarse_of(fine) - coarse_of(self.present);
         if fine == self.present {
@@ -93,7 +93,7 @@ impl Schedule {
     }
 
     /// The next happening not after `end`.
-    pub(super) fn pop_until(&mut self, end: Time) -> Option<(Time, Happening)> {
+    pub(crate) fn pop_until(&mut self, end: Time) -> Option<(Time, Happening)> {
         loop {
             let entries = &mut self.fine[(self.present % FINE_SLOTS) as usize];
             match entries.last() {
@@ -141,7 +141,7 @@ fn coarse_of(fine: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::Rng;
+    use mobula_decisions::machine::Rng;
 
     #[test]
     fn all_comes_in_order_of_time_and_of_making() {
