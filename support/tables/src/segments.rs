@@ -158,7 +158,8 @@ impl<R: Read> Segments<R> {
             return Err(not_utf8(head, cause, self.line));
         }
         let Self { offset, origin, line, row_bytes_max, .. } = *self;
-        let (bytes, encoding) = (offset..offset, self.encoding.or(Some(Encoding::Utf8)));
+        let bytes = offset..offset;
+        let encoding = self.encoding.or(Some(Encoding::Utf8));
         let place = Place { bytes, origin, line, encoding, row_bytes_max, omitted_to: None };
         Ok(Segment { place, bytes: head.to_vec() })
     }

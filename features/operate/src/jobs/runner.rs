@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use mobula_actors::demand::Demand;
 use mobula_actors::{Actor, ActorRef, Context, Fault, kind};
-use mobula_node::roles::RoleError;
+use mobula_node::roles::{RoleError, RoleLock, Roles};
 use mobula_node::{Node, extension};
 use tokio::sync::{mpsc, oneshot};
 
-use super::duty::JobRole;
+use super::duty::{JobDuty, JobRole};
 use super::job::State;
 use super::process::{self, Failure, Output, Prepared};
 use super::protocol::{Attempt, Chunk, JobSpec, NoMessage, Update};
@@ -43,15 +43,8 @@ impl Actor for Runner {
         Jobs::of(&node)?.spawn(async move {
             let mut reserver = runner.clone();
             let run = async {
-                // A runner ends with the holder that has placed it, and the next holder places another one.
-                let locked = tokio::select! {
-                    locked = roles.lock(&id) => locked,
-                    () = until_down(&runner) => return,
-                };
-                match locked {
-                    Ok(Some(role)) => run_attempt(node.clone(), &role, attempt, prepared).await,
-                    Ok(None) => {}
-                    Err(error) => tracing::warn!(job = id, %error, "cannot start a job"),
+                if let Some(role) = lock_job(&roles, &id, &runner).await {
+                    run_attempt(node.clone(), &role, attempt, prepared).await;
                 }
             };
             tokio::select! {
@@ -80,6 +73,20 @@ impl Actor for Reservation {
     async fn handle(&mut self, _: NoMessage, _: &mut Context<Self>) -> Result<(), Fault> {
         Ok(())
     }
+}
+
+/// Returns `None` if the job has ended, or the runner ends first. A runner ends with the holder that has placed it,
+/// and the next holder places another one.
+async fn lock_job(
+    roles: &Roles<JobDuty>,
+    id: &str,
+    runner: &ActorRef<NoMessage>,
+) -> Option<RoleLock<JobDuty>> {
+    let locked = tokio::select! {
+        locked = roles.lock(id) => locked,
+        () = until_down(runner) => return None,
+    };
+    locked.inspect_err(|error| tracing::warn!(job = id, %error, "cannot start a job")).ok()?
 }
 
 /// Returns the update that says how an attempt has ended.
