@@ -243,12 +243,12 @@ pub trait Kind: Actor<Args: Wire, Msg: Protocol> {
     #[doc(hidden)]
     const IS_RESTORED_WHOLE: bool = false;
 
-    /// Whether its state derives `Serialize` without `Deserialize`, and so is not saved.
+    /// Whether the attribute would save its fields, but cannot because they lack `Serialize` or `Deserialize`.
     ///
     /// Internals: no promise of stability.
     #[doc(hidden)]
     #[must_use]
-    fn lacks_deserialize() -> bool {
+    fn lacks_serde() -> bool {
         false
     }
 

@@ -49,9 +49,10 @@ pub trait Unsaved<T> {
 
 impl<T> Unsaved<T> for StateOf<T> {}
 
-/// With the next two traits, this warns of a state that has only one half of serde. It is called on a `&&&StateOf`.
+/// With the next two traits, this finds a state that is not saved, and warns if it has one half of serde. It is
+/// called on a `&&&StateOf`.
 pub trait WithBothHalves {
-    fn lacks_deserialize(&self) -> bool {
+    fn lacks_serde(&self) -> bool {
         false
     }
 }
@@ -63,7 +64,7 @@ pub trait WithOneHalf {
         note = "this actor derives `Serialize` without `Deserialize`, so it loses its state when it restarts or \
                 moves: derive both, or add the option `no_checkpoints`"
     )]
-    fn lacks_deserialize(&self) -> bool {
+    fn lacks_serde(&self) -> bool {
         true
     }
 }
@@ -71,12 +72,15 @@ pub trait WithOneHalf {
 impl<T: serde::Serialize> WithOneHalf for &StateOf<T> {}
 
 pub trait WithoutSerde {
-    fn lacks_deserialize(&self) -> bool {
-        false
-    }
+    fn lacks_serde(&self) -> bool;
 }
 
-impl<T> WithoutSerde for StateOf<T> {}
+impl<T> WithoutSerde for StateOf<T> {
+    /// A type without fields has nothing to lose.
+    fn lacks_serde(&self) -> bool {
+        size_of::<T>() > 0
+    }
+}
 
 /// A state that a method with `#[stored]` can store.
 #[diagnostic::on_unimplemented(

@@ -3,6 +3,7 @@
 mod check;
 mod operators;
 mod released;
+mod unsaved;
 
 use std::path::Path;
 use std::time::Duration;

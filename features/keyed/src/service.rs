@@ -1,5 +1,6 @@
 //! The service that hosts a kind of keyed actors on a node.
 
+use std::any::type_name;
 use std::fmt;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -31,6 +32,8 @@ use crate::shards::{Replicas, Shards};
 pub trait KeyedBuilder: Sized {
     /// Runs a share of the keys of the kind `A` on this node. An actor gets its key as its
     /// argument, and sleeps after two minutes without a message.
+    ///
+    /// The node fails to start if `#[mobula::actor]` cannot save the fields of `A`, unless it has `no_checkpoints`.
     #[must_use]
     fn host_keyed<A: Kind<Args: Key>>(self) -> Self {
         self.host_keyed_with_idle::<A>(IDLE_DEFAULT)
@@ -186,6 +189,14 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
     }
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
+        if A::lacks_serde() {
+            return Err(Fault::new(format!(
+                "the keys of the kind `{}` would forget their state whenever they sleep or move: derive `Serialize` \
+                 and `Deserialize` for `{}`, or add `state = field` or `no_checkpoints` to its `#[mobula::actor]`",
+                A::NAME,
+                type_name::<A>()
+            )));
+        }
         let node = node.upgrade().ok_or(NoNode)?;
         let waits = self.options.on_partition == OnPartition::Wait;
         let switch = Switch::new::<A>(&node, self.options)?;
@@ -218,13 +229,10 @@ impl<A: Kind<Args: Key>> Extension for Keyed<A> {
             })
         });
         let engine = extension::engine(&node).clone();
-        // The compiler has warned of this. Such an actor would forget everything in its sleep.
-        let options =
-            if A::lacks_deserialize() { self.options.idle(Duration::MAX) } else { self.options };
         let runner = Runner::<A> {
             engine,
             replicas,
-            options,
+            options: self.options,
             shards: Arc::downgrade(&shards),
             group_gap: Once::new(),
         };

@@ -54,9 +54,9 @@ fn named_arguments(new: &Function) -> (TokenStream, TokenStream) {
 
 /// The compiler warns at `span` if the actor derives `Serialize` alone.
 fn check_state(span: Span) -> TokenStream {
-    let check = quote_spanned!(span=> lacks_deserialize);
+    let check = quote_spanned!(span=> lacks_serde);
     quote! {
-        fn lacks_deserialize() -> bool {
+        fn lacks_serde() -> bool {
             use ::mobula::actors::expansion::{StateOf, WithBothHalves as _, WithOneHalf as _, WithoutSerde as _};
             (&&&StateOf::<Self>(::core::marker::PhantomData)).#check()
         }
