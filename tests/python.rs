@@ -40,7 +40,7 @@ mod quick {
     modules! {
         test_actor test_actor_states test_actors test_backend test_capacity test_cluster
         test_executor test_lending test_lifetimes test_pack test_programs
-        test_gpus test_segments test_supervised test_tasks test_topics test_wire
+        test_gpus test_keyspaces test_segments test_supervised test_tasks test_topics test_wire
     }
 
     #[cfg(all(feature = "mdns", feature = "relay"))]

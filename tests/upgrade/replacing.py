@@ -89,7 +89,7 @@ PAY = """
 import sys, mobula
 mobula.init(sys.argv[1], key_file="client.key", certificate="client.cert")
 
-@mobula.actor(journal=sys.argv[2] == "journal")
+@mobula.actor(name="Cart", journal=sys.argv[2] == "journal")
 class Cart:
     def __init__(self):
         self.count = 0

@@ -80,6 +80,8 @@ class ActorClass(Generic[P, T]):
 
         It starts with its first call, and its state is kept on two nodes or in the journal. The constructor
         gets the key if it has a parameter. Raises `ValueError` for options that keyed actors cannot have.
+
+        Without the option `keyspace`, calls raise `MobulaError` if they might get the keys of another class.
         """
         return KeyedHandle(self._all_keys(), key)
 
@@ -162,6 +164,8 @@ def actor(cls: Any = None, /, **options: Any) -> Any:
     - `concurrency`: how many calls run at a time. The default is 1, or 1,000 with `async` methods.
     - `expire_after`: the seconds after its last successful call at which a key is deleted, by default never.
     - `journal=True`: the keys of the class are stored in the journal of the nodes, and survive a full stop.
+    - `keyspace`: the name under which its keys are stored, by default its `name`, or else that of the class.
+      In a cluster, a class of a script needs one of these two options.
     """
     if cls is None:
         return partial(actor, **options)

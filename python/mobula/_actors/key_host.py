@@ -6,16 +6,14 @@ import asyncio
 import threading
 import zlib
 from collections import OrderedDict
-from functools import cache
 from typing import Any, NamedTuple
 
 from .._runtime import pickling
 from .._runtime.errors import ActorExit
 from .._runtime.frames import Request, frame
-from .._runtime.notes import warn
 from .._runtime.options import CONCURRENCY_MAX
 from .._runtime.session import Session
-from . import script_classes, state
+from . import keyspaces, script_classes, state
 
 # How many calls of different keys run at a time. Keys may wait for each other, so none is held back.
 THREADS = CONCURRENCY_MAX
@@ -69,7 +67,7 @@ class KeyHost:
             return None
         if any(once):
             result = _as_answer(result, f"the result of {cls.__name__}.{name}")
-        notes = {"module": origin} if origin else None
+        notes = {"module": origin or keyspaces.origin_of(cls)}
         saved = b"".join(state.save(constructed.instance, constructed.names, (), notes))
         how_to_keep = expiry_ms << 1 | state.is_stored(method)
         self.session.writer.send(frame(Request.KEY_STATE, number, [saved], how_to_keep))
@@ -109,19 +107,10 @@ def _as_answer(result: Any, name: str) -> Any:
 
 
 def _construct(cls: type, args: Any, saved: bytes, origin: str | None) -> Constructed:
+    if saved:
+        keyspaces.check_origin(cls.__qualname__, state.notes_in(saved).get("module"), origin)
     instance = cls(*args)
     names = state.names(instance)
     if saved:
-        _check_origin(cls.__qualname__, state.notes_in(saved).get("module"), origin)
         state.restore(instance, saved)
     return Constructed(instance, names)
-
-
-@cache
-def _check_origin(name: str, stored: str | None, own: str | None) -> None:
-    """Warns once. A file that is run as a script, or from another root, lacks the names of its packages."""
-    if stored and own and not f".{stored}".endswith(f".{own}") and not f".{own}".endswith(f".{stored}"):
-        warn(
-            f"{own}.{name} has got the state of a key from {stored}.{name}, since they have one name: "
-            f"give it another with the option `name`, or `name={name!r}` if they are to share their keys"
-        )

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-import inspect
 import json
-import os
 from collections.abc import Sequence
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 from .._runtime import features
 from .._runtime.driver import current
 from .._runtime.frames import Request, frame
-from .._runtime.notes import note
 from .._runtime.objects import ObjectRef, store
 from .._runtime.options import Options
 from .._runtime.pickling import plain_text
 from .._runtime.session import Handle, Session
 from .._runtime.signatures import Signature
 from .._runtime.submit import Mode, Submitter
+from . import keyspaces
 from .specs import ActorCode
 
 # Of the name of the class and the key together.
@@ -34,19 +32,19 @@ ALLOWED = {
     "concurrency",
     "expire_after",
     "journal",
+    "keyspace",
 }
 # How often a call with an idempotency key is repeated after its node or its process has ended.
 ONCE_RETRIES = 5
-
-# For each name that keys have from their class, the module and the files of the first such class.
-_origins: dict[str, tuple[str, set[str]]] = {}
 
 
 class Keys:
     """What all keys of a class share in one process."""
 
-    #: The module that is stored with each state. Pickles of earlier releases lack this attribute.
+    #: The module whose states it may get. It is None with a stated keyspace, and in old pickles.
     origin: str | None = None
+    #: Whether it is for a class of a script that states no keyspace. It is not pickled.
+    needs_private_node = False
     has_journal = False
 
     def __init__(self, code: ActorCode, options: Options) -> None:
@@ -59,10 +57,12 @@ class Keys:
             raise ValueError(f"keyed actors cannot have the option `{refused[0]}`: {why}")
         self.code, self.options = code, Options(retries=options.retries, env=options.env)
         self.has_journal = options.journal
-        self.name: str = options.name or code.target.__qualname__
-        if not options.name:
-            _check_namesakes(code.target)
-            self.origin = _module_of(code.target)
+        stated_name = options.keyspace or options.name
+        self.name: str = stated_name or code.target.__qualname__
+        if not stated_name:
+            keyspaces.check_namesakes(code.target)
+            self.origin = keyspaces.origin_of(code.target)
+            self.needs_private_node = code.target.__module__ in keyspaces.SCRIPT_MODULES
         self.expiry_ms = () if options.expire_after is None else (round(options.expire_after * 1_000),)
         self.takes_key = _accepts(code.signature, "key")
         if not self.takes_key and not _accepts(code.signature):
@@ -89,16 +89,28 @@ class Keys:
         return self._submit(submitter, key, None, (), {})
 
     def listed(self) -> list[str]:
+        session = self._session()
         if self.has_journal:
-            features.ask(current(), "keys", {"switch": self.name})
-        keys: list[str] = features.ask(current(), "keys", {"list": f"{self.name}/"})
+            features.ask(session, "keys", {"switch": self.name})
+        keys: list[str] = features.ask(session, "keys", {"list": f"{self.name}/"})
         return keys
 
     def kill(self, key: str) -> None:
-        features.ask(current(), "keys", {"kill": f"{self.name}/{key}"})
+        features.ask(self._session(), "keys", {"kill": f"{self.name}/{key}"})
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "methods": {}, "router": None}
+        """A handle is checked before it leaves its script, since nobody can add an option to a stored one."""
+        if self.needs_private_node and Session.current is not None:
+            keyspaces.check_script(self.name, Session.current)
+        state = {**vars(self), "methods": {}, "router": None}
+        state.pop("needs_private_node", None)
+        return state
+
+    def _session(self) -> Session:
+        session = current()
+        if self.needs_private_node:
+            keyspaces.check_script(self.name, session)
+        return session
 
     def _method(self, method: str, retries: int) -> tuple[Submitter, Signature]:
         if (method, retries) not in self.methods:
@@ -116,7 +128,7 @@ class Keys:
         kwargs: dict[str, Any],
         once: list[str] | None = None,
     ) -> ObjectRef[Any]:
-        session = current()
+        session = self._session()
         code, digest = self.code.store(session)
         address = f"{self.name}/{key}"
         if self.has_journal or once:
@@ -202,35 +214,6 @@ class KeyedHandle:
 
     def __reduce__(self) -> tuple[Any, ...]:
         return KeyedHandle, (self._mobula_keys, self._mobula_key)
-
-
-def _files_of(cls: type) -> set[str]:
-    methods = [inspect.unwrap(it) for it in vars(cls).values() if inspect.isfunction(it)]
-    paths = (it.__code__.co_filename for it in methods if inspect.isfunction(it))
-    # Generated methods, as of a dataclass, have no file.
-    return {os.path.abspath(it) for it in paths if it.endswith(".py")}
-
-
-def _module_of(cls: type) -> str | None:
-    """Returns a name that is the same in every directory. A script has that of its file."""
-    if cls.__module__ not in ("__main__", "__mp_main__"):
-        return cls.__module__
-    names = [os.path.basename(it).removesuffix(".py") for it in _files_of(cls)]
-    # The file of a notebook's cell has a number, which changes with each edit.
-    return names[0] if len(names) == 1 and not names[0].isdigit() else None
-
-
-def _check_namesakes(cls: type) -> None:
-    """A script that is also imported has its classes in two modules, but their methods in one file."""
-    files = _files_of(cls)
-    module, known = _origins.setdefault(cls.__qualname__, (cls.__module__, files))
-    if module != cls.__module__ and files != known:
-        _note_shared_keys(f"{module}.{cls.__qualname__} and {cls.__module__}.{cls.__qualname__}")
-
-
-@cache
-def _note_shared_keys(classes: str) -> None:
-    note(f"{classes} share their keys and states, since they have one name: give one the option `name`")
 
 
 def _accepts(signature: Signature, *args: Any) -> bool:

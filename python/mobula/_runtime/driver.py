@@ -110,13 +110,14 @@ def init(
         if Session.current is not None:
             raise MobulaError("the node already runs: call `init` before the first task, or `shutdown` first")
         held.enter_context(using_key(key_file))
+        is_private = not place.is_cluster and listen is None
         if place.socket:
             if store_memory or spill or dashboard:
                 note("this program uses a running node, whose own store and dashboard apply")
             driver = Driver(connect(place.socket), None, setup)
         else:
-            driver = Driver(*start_node(place, flags, setup, dashboard, journal), setup)
-        driver.is_private = not place.is_cluster and listen is None
+            driver = Driver(*start_node(place, flags, setup, dashboard, journal, is_private), setup)
+        driver.is_private = driver.has_private_node = is_private
         driver.is_shared = place.is_cluster or bool(dashboard)
         try:
             set_default(env, os.environ.get("MOBULA_ENV_ID") if place.socket else None, driver)

@@ -15,6 +15,8 @@ from .errors import VersionError
 
 # Set for the node that a driver starts, whose workers see the same files as the driver.
 DRIVER_VARIABLE = "MOBULA_DRIVER"
+# Not empty for that node if no other program can join it.
+PRIVATE_VARIABLE = "MOBULA_PRIVATE"
 
 
 class Setup(NamedTuple):

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from .. import _platform
-from .environment import DRIVER_VARIABLE, Setup
+from .environment import DRIVER_VARIABLE, PRIVATE_VARIABLE, Setup
 from .errors import MobulaError
 from .finding import Place
 
@@ -30,7 +30,12 @@ OWN_GROUP: dict[str, Any] = (
 
 
 def start_node(
-    place: Place, flags: list[str], setup: Setup, dashboard: bool | int, journal: Path | None
+    place: Place,
+    flags: list[str],
+    setup: Setup,
+    dashboard: bool | int,
+    journal: Path | None,
+    is_private: bool,
 ) -> tuple[socket.socket, subprocess.Popen[bytes]]:
     import subprocess
 
@@ -41,6 +46,7 @@ def start_node(
     # Other users could read an invitation or the password of a journal on the command line.
     variables = {
         DRIVER_VARIABLE: setup.driver,
+        PRIVATE_VARIABLE: "1" if is_private else "",
         "MOBULA_INVITATION": place.invitation,
         "MOBULA_DASHBOARD": "0" if dashboard is True else str(dashboard or ""),
         **({} if journal is None else {"MOBULA_JOURNAL": os.fspath(journal)}),

@@ -17,7 +17,7 @@ _PLACEMENT = {"within", "priority", "node", "prefer_node", "spread", "lenient"}
 DEMAND = frozenset({"cpus", "gpus", "memory", "labels", "resources", "name", "env", *_PLACEMENT})
 OF_TASKS = DEMAND | {"retries", "once"}
 OF_ACTORS = DEMAND | {"retries", "restarts", "period", "concurrency", "checkpoint", "detached"}
-OF_ACTORS |= {"expire_after", "journal", "weak_name", "waits"}
+OF_ACTORS |= {"expire_after", "journal", "keyspace", "weak_name", "waits"}
 
 
 class Within:
@@ -70,6 +70,7 @@ class ActorOptions(_Demand, total=False):
     detached: bool
     expire_after: float | None
     journal: bool
+    keyspace: str | None
 
 
 class Options(NamedTuple):
@@ -103,10 +104,13 @@ class Options(NamedTuple):
     unordered: bool = False
     expire_after: float | None = None
     journal: bool = False
+    keyspace: str | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Stored digests of code that uses a task or an actor lack the last field, unless it is set."""
-        return Options, tuple(self) if self.journal else self[:-1]
+        """Stored digests of code that uses a task or an actor lack the last two fields unless set."""
+        if self.keyspace:
+            return Options, tuple(self)
+        return Options, self[:-1] if self.journal else self[:-2]
 
     def updated(self, allowed: frozenset[str], changes: Mapping[str, Any]) -> Options:
         for name, value in changes.items():
@@ -185,6 +189,10 @@ def _check(name: str, value: Any) -> None:
         kind = Env if name == "env" else str
         if value is not None and not isinstance(value, kind):
             raise TypeError(f"`{name}` must be of the type {kind.__name__}, not {value!r}")
+    elif name == "keyspace":
+        # The address of a key is its keyspace, a slash, and the key.
+        if value is not None and not (isinstance(value, str) and re.fullmatch(r"[^/\0]+", value)):
+            raise ValueError(f"`keyspace` must be a name without a slash, not {value!r}")
     elif name in ("cpus", "gpus"):
         most = 1_000_000
         if not isinstance(value, (int, float)) or not 0 <= value <= most:

@@ -37,6 +37,8 @@ class Session:
     setup: Setup
     #: Whether no other program can share its node.
     is_private = False
+    #: The same, but also in the workers of that node.
+    has_private_node = False
     #: Whether it may have cores to lend out.
     has_cores = False
 

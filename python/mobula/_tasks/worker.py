@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from .._actors.resident import Resident
 from .._runtime import sources
 from .._runtime.debugger import breakpoint_in_worker
+from .._runtime.environment import PRIVATE_VARIABLE
 from .._runtime.errors import ActorExit
 from .._runtime.frames import FIRST_NODE_ID, VERSION, CancelMode, Notice, Request, frame
 from .._runtime.handle import running_call
@@ -52,6 +53,7 @@ class Worker(Session):
 
     def __init__(self, connection: socket.socket) -> None:
         super().__init__(connection)
+        self.has_private_node = bool(os.environ.get(PRIVATE_VARIABLE))
         self.backlog = Backlog(self)
         self.callers = Channels(self)
         self.answers = Answers(self, self.callers)

@@ -139,7 +139,7 @@ class SharedCluster(TestCase):
     def test_killing_a_key_without_the_right_to_end_is_refused(self):
         source = """
             import mobula
-            @mobula.actor
+            @mobula.actor(keyspace="carts")
             class Cart:
                 pass
             mobula.kill(Cart.keyed("anna"), restart=True)

@@ -1,11 +1,8 @@
 """Supervision, state, timers, monitors and keys of Python actors, on one node."""
 
 import asyncio
-import io
 import os
-import re
 import threading
-from contextlib import redirect_stderr
 
 import mobula
 import numpy as np
@@ -324,43 +321,6 @@ class Keys(WithNode):
         add = mobula.task(lambda: mobula.get(Cart.keyed("anna").add.remote("tea")))
         self.assertEqual(get(add.remote()), ("anna", 21))
         self.assertEqual(get(Cart.keyed("bo").copy.remote(Cart.keyed("cy")))[-1], ("cy", 20))
-
-    def test_classes_of_two_modules_that_share_their_keys_are_reported_once(self):
-        def define(module, file, **options):
-            source = compile("class Till:\n def add(self): pass", file, "exec")
-            exec(source, names := {"__name__": module})
-            mobula.actor(names["Till"], **options).keyed("anna")
-
-        with redirect_stderr(io.StringIO()) as notes:
-            define("shop", "shop.py")
-            define("__main__", "shop.py")
-            define("bar", "bar.py", name="Till")
-            self.assertEqual(notes.getvalue(), "")
-            define("cafe", "cafe.py")
-            define("cafe", "cafe.py")
-        self.assertEqual(notes.getvalue().count("shop.Till and cafe.Till share their keys"), 1)
-
-    def test_a_state_from_a_class_of_another_file_is_reported_but_not_one_from_another_directory(self):
-        source = (
-            "class Desk:\n count = 0\n def add(self): self.count += 1; return self.count\n"
-            " def flush(self): print('flushed', file=__import__('sys').stderr)"
-        )
-
-        def call(module, file, **options):
-            exec(compile(source, file, "exec"), names := {"__name__": module})
-            with redirect_stderr(io.StringIO()) as notes:
-                desk = mobula.actor(names["Desk"], **options).keyed("anna")
-                count = get(desk.add.remote())
-                get(desk.flush.remote())
-                eventually(lambda: "flushed" in notes.getvalue())
-            return count, re.findall(r"\S+ has got the state of a key from [\w.]+", notes.getvalue())
-
-        self.assertEqual(call("__main__", "/v1/shop.py"), (1, []))
-        self.assertEqual(call("__main__", "/v2/shop.py"), (2, []))
-        self.assertEqual(call("apps.shop", "/v3/apps/shop.py"), (3, []))
-        warning = "chat.Desk has got the state of a key from apps.shop.Desk"
-        self.assertEqual(call("__main__", "/v3/chat.py"), (4, [warning]))
-        self.assertEqual(call("__main__", "/v3/cafe.py", name="Desk"), (5, []))
 
     def test_a_call_that_fails_changes_nothing(self):
         cart = Cart.keyed("dee")

@@ -415,7 +415,7 @@ class Surviving(Nodes):
             class Item:
                 size: Size
 
-            @mobula.actor
+            @mobula.actor(keyspace="carts")
             class Cart:
                 items = frozenset()
 
