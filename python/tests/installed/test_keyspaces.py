@@ -32,7 +32,7 @@ print({use})
 """
 
 
-def counter(name, module, file, **options):
+def counter(name, module, file, /, **options):
     """Returns a class as that file would define it."""
     source = f"class {name}:\n count = 0\n def add(self): self.count += 1; return self.count"
     names = {"__name__": module}
