@@ -81,7 +81,8 @@ class ActorClass(Generic[P, T]):
         It starts with its first call, and its state is kept on two nodes or in the journal. The constructor
         gets the key if it has a parameter. Raises `ValueError` for options that keyed actors cannot have.
 
-        Without the option `keyspace`, calls raise `MobulaError` if they might get the keys of another class.
+        Without the option `keyspace`, calls raise `MobulaError` if another module has written the key, or if
+        the class is that of a script and the node is not private.
         """
         return KeyedHandle(self._all_keys(), key)
 

@@ -25,6 +25,8 @@ class Constructed(NamedTuple):
     instance: Any
     #: The attributes that its constructor has set.
     names: list[str]
+    #: The module that has first written the state of its key.
+    origin: str
 
 
 class Answer:
@@ -67,7 +69,7 @@ class KeyHost:
             return None
         if any(once):
             result = _as_answer(result, f"the result of {cls.__name__}.{name}")
-        notes = {"module": origin or keyspaces.origin_of(cls)}
+        notes = {"module": constructed.origin}
         saved = b"".join(state.save(constructed.instance, constructed.names, (), notes))
         how_to_keep = expiry_ms << 1 | state.is_stored(method)
         self.session.writer.send(frame(Request.KEY_STATE, number, [saved], how_to_keep))
@@ -107,10 +109,12 @@ def _as_answer(result: Any, name: str) -> Any:
 
 
 def _construct(cls: type, args: Any, saved: bytes, origin: str | None) -> Constructed:
-    if saved:
-        keyspaces.check_origin(cls.__qualname__, state.notes_in(saved).get("module"), origin)
+    """`origin` is None if the class states its keyspace."""
+    stored_origin = state.notes_in(saved).get("module") if saved else None
+    if origin and stored_origin:
+        keyspaces.check_origin(cls, origin, stored_origin)
     instance = cls(*args)
     names = state.names(instance)
     if saved:
         state.restore(instance, saved)
-    return Constructed(instance, names)
+    return Constructed(instance, names, stored_origin or origin or keyspaces.origin_of(cls))

@@ -60,9 +60,8 @@ class Keys:
         stated_name = options.keyspace or options.name
         self.name: str = stated_name or code.target.__qualname__
         if not stated_name:
-            keyspaces.check_namesakes(code.target)
             self.origin = keyspaces.origin_of(code.target)
-            self.needs_private_node = code.target.__module__ in keyspaces.SCRIPT_MODULES
+            self.needs_private_node = keyspaces.is_of_script(code.target)
         self.expiry_ms = () if options.expire_after is None else (round(options.expire_after * 1_000),)
         self.takes_key = _accepts(code.signature, "key")
         if not self.takes_key and not _accepts(code.signature):

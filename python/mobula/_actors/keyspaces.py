@@ -1,49 +1,37 @@
 """Keeps apart the keys of classes that merely have the same name.
 
-A class that states no `keyspace` has the keys of its own name. Each state records the module that has written
-it, and such a class is refused the states of another module. Scripts often have the same name, so in a
-cluster their classes must state a keyspace.
+A class that states no `keyspace` has the keys of its own name. Each state records the module that has first
+written it, and such a class is refused the states of another module. Scripts often have the same name, so in
+a cluster their classes must state a keyspace.
 """
 
 from __future__ import annotations
 
 import inspect
 import os
-from functools import lru_cache
 
 from .._runtime.errors import MobulaError
 from .._runtime.session import Session
 
-SCRIPT_MODULES = ("__main__", "__mp_main__")
-# Classes of scripts arrive by value, so a worker meets new ones for as long as it runs.
-ORIGINS_CACHED = 256
-
-# For each name that keys have from their class, the module and the files of the first such class.
-_first_classes: dict[str, tuple[str, set[str]]] = {}
+# The origin of a class whose script has no file to name it, such as a notebook.
+UNNAMED_SCRIPT = "__main__"
 
 
-@lru_cache(ORIGINS_CACHED)
+def is_of_script(cls: type) -> bool:
+    return cls.__module__ in ("__main__", "__mp_main__")
+
+
 def origin_of(cls: type) -> str:
     """Returns a name for the module of a class that is the same in every directory.
 
     A script has that of its file.
     """
-    if cls.__module__ not in SCRIPT_MODULES:
+    if not is_of_script(cls):
         return cls.__module__
-    names = [os.path.basename(path).removesuffix(".py") for path in _files_of(cls)]
+    names = {os.path.basename(path).removesuffix(".py") for path in _files_of(cls)}
     # The file of a notebook's cell has a number, which changes with each edit.
-    return names[0] if len(names) == 1 and not names[0].isdigit() else "__main__"
-
-
-def check_namesakes(cls: type) -> None:
-    """Raises `MobulaError` if this process has used the keys of that name for a class of another module."""
-    name = cls.__qualname__
-    files = _files_of(cls)
-    first_module, first_files = _first_classes.setdefault(name, (cls.__module__, files))
-    # A script that is also imported has its classes in two modules, but their methods in one file.
-    if first_module != cls.__module__ and files != first_files:
-        problem = f"{cls.__module__}.{name} would get the keys of {first_module}.{name}"
-        raise MobulaError(f"{problem}: {_remedy(name)}")
+    names = {name for name in names if not name.isdigit()}
+    return names.pop() if len(names) == 1 else UNNAMED_SCRIPT
 
 
 def check_script(name: str, session: Session) -> None:
@@ -55,12 +43,14 @@ def check_script(name: str, session: Session) -> None:
         )
 
 
-def check_origin(name: str, stored: str | None, own: str | None) -> None:
-    """Raises `MobulaError` if another module has written a state. `own` is None for a stated keyspace."""
-    if stored is None or own is None:
+def check_origin(cls: type, own: str, stored: str) -> None:
+    """Raises `MobulaError` if a state stems from another module than that of a class without a keyspace."""
+    # An unnamed script may be this very one, before or after an edit.
+    if is_of_script(cls) and UNNAMED_SCRIPT in (own, stored):
         return
     # A file that is run as a script, or from another root, lacks the names of its packages.
     if not (f".{stored}".endswith(f".{own}") or f".{own}".endswith(f".{stored}")):
+        name = cls.__qualname__
         raise MobulaError(f"{own}.{name} would get the state of a key of {stored}.{name}: {_remedy(name)}")
 
 
@@ -70,7 +60,7 @@ def _remedy(name: str) -> str:
 
 
 def _files_of(cls: type) -> set[str]:
+    """Leaves out the wrappers of imported decorators, and generated methods, as of a dataclass."""
     methods = [inspect.unwrap(value) for value in vars(cls).values() if inspect.isfunction(value)]
-    paths = (method.__code__.co_filename for method in methods if inspect.isfunction(method))
-    # Generated methods, as of a dataclass, have no file.
-    return {os.path.abspath(path) for path in paths if path.endswith(".py")}
+    own = [method for method in methods if inspect.isfunction(method) and method.__module__ == cls.__module__]
+    return {method.__code__.co_filename for method in own if method.__code__.co_filename.endswith(".py")}

@@ -50,12 +50,26 @@ class OnPrivateNode(WithNode):
         in_task = mobula.task(lambda: mobula.get(cls.keyed("anna").add.remote()))
         self.assertEqual([get(in_task.remote()), add(cls)], [1, 2])
 
-    def test_one_process_cannot_use_two_classes_of_one_name(self):
-        self.assertEqual(add(counter("Till", "shop", "shop.py")), 1)
+    def test_a_state_is_refused_to_another_module_but_not_to_its_own_as_a_script(self):
+        self.assertEqual(add(counter("Till", "apps.shop", "apps/shop.py")), 1)
         self.assertEqual(add(counter("Till", "__main__", "shop.py")), 2)
-        with self.assertRaisesRegex(mobula.MobulaError, "cafe.Till would get the keys of shop.Till"):
+        with self.assertRaisesRegex(mobula.MobulaError, "cafe.Till would get .* of apps.shop.Till"):
             add(counter("Till", "cafe", "cafe.py"))
         self.assertEqual(add(counter("Till", "cafe", "cafe.py", keyspace="cafe.tills")), 1)
+
+    def test_a_handle_keeps_its_key_after_another_script_has_stated_that_keyspace(self):
+        handle = counter("Shelf", "__main__", "/app/orders.py").keyed("anna")
+        self.assertEqual(get(handle.add.remote()), 1)
+        self.assertEqual(add(counter("Shelf", "__main__", "/app/audit.py", keyspace="Shelf")), 2)
+        self.assertEqual(get(handle.add.remote()), 3)
+
+    def test_a_script_keeps_its_keys_when_its_methods_come_from_elsewhere(self):
+        base = type(counter("Base", "base", "base.py")())
+        inheriting = mobula.actor(type("Bin", (base,), {"__module__": "__main__"}))
+        self.assertEqual([add(inheriting), add(counter("Bin", "__main__", "/app/shop.py"))], [1, 2])
+        self.assertEqual(add(inheriting), 3)
+        with self.assertRaisesRegex(mobula.MobulaError, "a key of __main__.Bin"):
+            add(counter("Bin", "cafe", "cafe.py"))
 
     def test_a_state_is_refused_to_another_script_but_not_to_another_version_of_its_own(self):
         self.assertEqual(add(counter("Desk", "__main__", "/v1/shop.py")), 1)
