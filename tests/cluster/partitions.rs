@@ -14,8 +14,11 @@ use crate::support::{PATIENCE, all_see, children_when, cluster, member, members}
 
 /// A child that does not run on its supervisor's node.
 fn child(on_partition: OnPartition) -> Spec<Puppet> {
-    let demand = Demand::cpu(0.5).without_label("home");
-    Puppet::spec(Make::Plain).needs(demand).anywhere().on_partition(on_partition)
+    Puppet::spec(Make::Plain).needs(away_from_home()).anywhere().on_partition(on_partition)
+}
+
+fn away_from_home() -> Demand {
+    Demand::cpu(0.5).without_label("home")
 }
 
 fn is_patient(child: &ChildInfo) -> bool {
@@ -29,12 +32,22 @@ async fn without_a_majority_children_that_wait_are_not_started_again_and_the_oth
     let mut nodes = Vec::new();
     for key in &keys {
         let builder = member(key.clone(), &list, nodes.first()).host::<Puppet>();
-        let builder = if nodes.is_empty() { builder.label("home") } else { builder };
+        let builder = match nodes.len() {
+            0 => builder.label("home"),
+            2 => builder.label("third"),
+            _ => builder,
+        };
         nodes.push(builder.start().await.unwrap());
     }
     all_see(&nodes, 5).await;
-    let mut spec = Supervisor::spec(Strategy::OneForOne);
-    for number in 0..6 {
+    let is_third = |member: &Member| member.labels.iter().any(|label| label == "third");
+    assert!(nodes[0].until(PATIENCE, |members| members.iter().any(is_third)).await);
+    // The node that dies last must have children of both sorts, wherever the others are placed.
+    let on_third = away_from_home().prefer_label("third");
+    let mut spec = Supervisor::spec(Strategy::OneForOne)
+        .child("eager 0", child(OnPartition::Restart).needs(on_third.clone()))
+        .child("patient 0", child(OnPartition::Wait).needs(on_third));
+    for number in 1..6 {
         spec = spec
             .child(format!("eager {number}"), child(OnPartition::Restart))
             .child(format!("patient {number}"), child(OnPartition::Wait));
