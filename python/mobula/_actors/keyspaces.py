@@ -8,10 +8,11 @@ a cluster their classes must state a keyspace.
 from __future__ import annotations
 
 import inspect
-import os
+from pathlib import Path
 
 from .._runtime.errors import MobulaError
 from .._runtime.session import Session
+from .._runtime.sources import RENAMED_PREFIX
 
 # The origin of a class whose script has no file to name it, such as a notebook.
 UNNAMED_SCRIPT = "__main__"
@@ -24,14 +25,17 @@ def is_of_script(cls: type) -> bool:
 def origin_of(cls: type) -> str:
     """Returns a name for the module of a class that is the same in every directory.
 
-    A script has that of its file.
+    A script has that of its file, also where a worker has imported it under another name.
     """
-    if not is_of_script(cls):
+    is_renamed = cls.__module__.startswith(RENAMED_PREFIX) and "." not in cls.__module__
+    if not (is_of_script(cls) or is_renamed):
         return cls.__module__
-    names = {os.path.basename(path).removesuffix(".py") for path in _files_of(cls)}
+    names = {_script_name(path) for path in _files_of(cls)}
     # The file of a notebook's cell has a number, which changes with each edit.
     names = {name for name in names if not name.isdigit()}
-    return names.pop() if len(names) == 1 else UNNAMED_SCRIPT
+    if len(names) == 1:
+        return names.pop()
+    return cls.__module__ if is_renamed else UNNAMED_SCRIPT
 
 
 def check_script(name: str, session: Session) -> None:
@@ -57,6 +61,12 @@ def check_origin(cls: type, own: str, stored: str) -> None:
 def _remedy(name: str) -> str:
     option = f"`@mobula.actor(keyspace={name!r})`"
     return f"write {option} to use the keys that exist under this name, or another name for new ones"
+
+
+def _script_name(path: str) -> str:
+    """The `__main__.py` of a package has the name of that package."""
+    file = Path(path).absolute()
+    return file.parent.name if file.stem in ("__main__", "__init__") else file.stem
 
 
 def _files_of(cls: type) -> set[str]:

@@ -39,6 +39,8 @@ Snapshot = Mapping[str, Source]
 
 # The key of the time among the snapshots of a detached actor. Earlier releases would refuse a new field.
 KEPT_SINCE = b"since"
+# Begins the name of a script's module that cannot have the name of its file.
+RENAMED_PREFIX = "app_"
 
 
 class Digest(bytes):
@@ -198,7 +200,7 @@ def import_file(path: str) -> None:
     folder, name = os.path.split(os.path.splitext(path := os.path.abspath(path))[0])
     sys.path.insert(0, folder)
     # A file such as `queue.py` must not replace a module that is in use.
-    name = f"app_{name.replace('.', '_')}" if name in sys.modules or "." in name else name
+    name = RENAMED_PREFIX + name.replace(".", "_") if name in sys.modules or "." in name else name
     text = next((it.text for it in (modules.adopted or {}).values() if it.path == path), None)
     loader = _Loader(name, path, Path(path).read_bytes() if text is None else text)
     spec = spec_from_file_location(name, path, loader=loader)

@@ -57,6 +57,12 @@ class OnPrivateNode(WithNode):
             add(counter("Till", "cafe", "cafe.py"))
         self.assertEqual(add(counter("Till", "cafe", "cafe.py", keyspace="cafe.tills")), 1)
 
+    def test_a_script_has_one_name_however_it_is_loaded(self):
+        self.assertEqual(add(counter("Tray", "__main__", "/app/shop.v2.py")), 1)
+        self.assertEqual(add(counter("Tray", "app_shop_v2", "/app/shop.v2.py")), 2)
+        with self.assertRaisesRegex(mobula.MobulaError, "audit.Tray would get .* of shop.v2.Tray"):
+            add(counter("Tray", "__main__", "/app/audit/__main__.py"))
+
     def test_a_handle_keeps_its_key_after_another_script_has_stated_that_keyspace(self):
         handle = counter("Shelf", "__main__", "/app/orders.py").keyed("anna")
         self.assertEqual(get(handle.add.remote()), 1)
