@@ -158,9 +158,9 @@ with_seeds() {
     fi
 }
 
-# Every interleaving of the lock-free code, within bounds that a shared runner can afford.
+# Every interleaving of the lock-free code, with up to this many pre-emptions.
 loom() {
-    RUSTFLAGS="--cfg mobula_loom" LOOM_MAX_PREEMPTIONS=2 LOOM_MAX_BRANCHES=10000 \
+    RUSTFLAGS="--cfg mobula_loom" LOOM_MAX_PREEMPTIONS=$1 LOOM_MAX_BRANCHES=10000 \
         CARGO_TARGET_DIR=$target/loom CARGO_PROFILE_RELEASE_OPT_LEVEL=1 \
         cargo test --locked -p mobula-actors --release --lib loom_
 }
