@@ -101,7 +101,7 @@ class Keys:
         """A handle is checked before it leaves its script, since nobody can add an option to a stored one."""
         if self.needs_private_node and Session.current is not None:
             keyspaces.check_script(self.name, Session.current)
-        state = {**vars(self), "methods": {}, "router": None}
+        state: dict[str, Any] = {**vars(self), "methods": {}, "router": None}
         state.pop("needs_private_node", None)
         return state
 
