@@ -19,7 +19,7 @@ from .._runtime.submit import Mode, Submitter
 from . import keyspaces
 from .specs import ActorCode
 
-# Of the name of the class and the key together.
+# Of the keyspace and the key together.
 KEY_BYTES_MAX = 254
 # The other options would say where one process runs, or how it is supervised.
 ALLOWED = {

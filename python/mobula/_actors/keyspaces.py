@@ -8,6 +8,7 @@ a cluster their classes must state a keyspace.
 from __future__ import annotations
 
 import inspect
+from functools import lru_cache
 from pathlib import Path
 
 from .._runtime.errors import MobulaError
@@ -16,12 +17,15 @@ from .._runtime.sources import RENAMED_PREFIX
 
 # The origin of a class whose script has no file to name it, such as a notebook.
 UNNAMED_SCRIPT = "__main__"
+# Classes of scripts arrive by value, so a worker meets new ones for as long as it runs.
+ORIGINS_CACHED = 256
 
 
 def is_of_script(cls: type) -> bool:
     return cls.__module__ in ("__main__", "__mp_main__")
 
 
+@lru_cache(ORIGINS_CACHED)
 def origin_of(cls: type) -> str:
     """Returns a name for the module of a class that is the same in every directory.
 

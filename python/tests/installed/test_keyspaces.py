@@ -80,12 +80,13 @@ class OnPrivateNode(WithNode):
     def test_a_state_is_refused_to_another_script_but_not_to_another_version_of_its_own(self):
         self.assertEqual(add(counter("Desk", "__main__", "/v1/shop.py")), 1)
         self.assertEqual(add(counter("Desk", "__main__", "/v2/shop.py")), 2)
+        self.assertEqual(add(counter("Desk", "apps.shop", "/v3/apps/shop.py")), 3)
         other = counter("Desk", "__main__", "/v2/chat.py").keyed("anna")
         refusal = "chat.Desk would get the state of a key of shop.Desk.*keyspace='Desk'"
         for ref in other.add.remote(), mobula.state_of(other):
             self.assertRaisesRegex(mobula.MobulaError, refusal, get, ref)
         self.assertRaisesRegex(mobula.EntityFailed, refusal, other.add.call_once, "first")
-        self.assertEqual(add(counter("Desk", "__main__", "/v2/chat.py", keyspace="Desk")), 3)
+        self.assertEqual(add(counter("Desk", "__main__", "/v2/chat.py", keyspace="Desk")), 4)
 
     def test_the_state_of_a_stated_keyspace_is_refused_to_a_class_that_only_has_its_name(self):
         self.assertEqual(add(counter("Safe", "__main__", "/app/payroll.py", keyspace="Safe")), 1)
