@@ -18,7 +18,6 @@ struct Dispenser {
 
 #[mobula::actor(kind = "desk.dispenser")]
 impl Dispenser {
-    #[stored]
     pub fn take(&mut self) -> u64 {
         self.issued += 1;
         self.issued

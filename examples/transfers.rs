@@ -25,7 +25,6 @@ impl Account {
     }
 
     /// Without an id, the account cannot tell a repeated call from a new one.
-    #[stored]
     pub fn book(&mut self, id: Option<u64>, amount: i64) {
         if id.is_none_or(|id| self.booked.insert(id)) {
             self.balance += amount;

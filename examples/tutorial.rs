@@ -10,7 +10,6 @@ struct Dispenser {
 
 #[mobula::actor(kind = "desk.dispenser")]
 impl Dispenser {
-    #[stored]
     pub fn take(&mut self, name: &str) -> String {
         self.issued += 1;
         format!("{name} has ticket {}", self.issued)

@@ -17,7 +17,6 @@
 //! #[mobula::actor(kind = "shop.counter")]
 //! impl Counter {
 //!     /// Returns the new total once a restart cannot lose it.
-//!     #[stored]
 //!     pub fn add(&mut self, n: i64) -> i64 {
 //!         self.total += n;
 //!         self.total

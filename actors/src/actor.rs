@@ -5,6 +5,7 @@ use std::future::Future;
 use bytes::Bytes;
 
 use crate::context::Context;
+use crate::context::changes::Storing;
 use crate::exit::{Exit, Fault};
 use crate::settings::Run;
 use crate::spec::Spec;
@@ -70,6 +71,11 @@ pub trait Actor: Sized + Send + 'static {
     /// Internals: no promise of stability.
     #[doc(hidden)]
     const IS_BOXED: bool = false;
+    /// Which changes are stored before anybody sees them.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    const STORING: Storing = Storing::Periodically;
 
     /// Returns the type under which pages and metrics list the actor, if that is not its Rust type. It is for a
     /// type that stands for others, as one does for all Python classes. A node keeps 1,024 such names.
@@ -98,7 +104,8 @@ pub trait Actor: Sized + Send + 'static {
 
     /// Returns the state from which the next run should start, or `None` (the default) if there is none.
     /// [`Context::restored`] gives it back. Called on supervised and keyed actors every 1,000 messages,
-    /// 10 s after a message, after [`Context::checkpoint_now`], and before they move or sleep.
+    /// 10 s after a message, after [`Context::checkpoint_now`], and before they move or sleep. So a crash undoes the
+    /// latest changes, unless they were answered with [`Context::reply_when_stored`].
     ///
     /// The state is stored with the names of its fields, so the next run may be of a version of the
     /// program that has further fields with `#[serde(default)]`, or fewer. It can contain references.

@@ -1,8 +1,10 @@
 //! What an actor can do while it starts or handles a message.
 
 mod attach;
+pub(crate) mod changes;
 pub(crate) mod checkpoint;
 pub(crate) mod fill;
+pub(crate) mod gate;
 mod monitors;
 pub(crate) mod pipe;
 pub(crate) mod port;
@@ -25,8 +27,10 @@ use bytes::Bytes;
 use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::actor::Actor;
+use crate::carrier::BoxFuture;
 use crate::cell::{Cell, CellState, Control, Envelope, Metadata};
 use crate::context::checkpoint::Checkpointing;
+use crate::context::gate::Gated;
 use crate::context::pipe::Pipes;
 use crate::context::receipts::Receipts;
 use crate::context::relations::Relations;
@@ -41,6 +45,7 @@ use crate::messages::delivery::LocalSend;
 use crate::observe::{IS_OBSERVED, Origin};
 use crate::reference::{ActorRef, Route};
 use crate::runtime::background::{SpawnBoxed, spawn_beside_actor};
+use crate::runtime::clock::Moment;
 use crate::runtime::departure::Departing;
 
 /// The number of messages from timers and pipes that may exceed the capacity of a mailbox.
@@ -78,6 +83,12 @@ pub(crate) struct ColdState {
     pub(crate) checkpoints: u64,
     pub(crate) on_stored: Option<Box<dyn FnMut(u64, &mut dyn Any) + Send + Sync>>,
     receipts: Option<Arc<Receipts>>,
+    /// When the first change for the next checkpoint began.
+    changed_at: Option<Moment>,
+    /// The state from which this run has started may not be stored yet (CH-3).
+    is_unconfirmed: bool,
+    /// The state with which a new key has started, until it takes its first checkpoint.
+    first_state: Option<Bytes>,
     pub(crate) relations: Option<Box<Relations>>,
     /// The span from which the current message was sent.
     origin: Option<Box<Origin>>,
@@ -116,9 +127,15 @@ impl ColdState {
 
 impl<A: Actor> Context<A> {
     pub(crate) fn new(cell: Arc<Cell<A::Msg>>, given: Given) -> Self {
+        let supervision = cell.supervision();
         // Without a supervisor, checkpoints are not stored.
-        let checkpoint = Checkpointing::new(cell.is_supervised());
-        Self { cell, checkpoint, deadline_ms: 0, cold: ColdState::given(given) }
+        let checkpoint = Checkpointing::new(supervision.is_some());
+        let mut ctx = Self { cell, checkpoint, deadline_ms: 0, cold: ColdState::given(given) };
+        if let Some(supervision) = supervision.filter(|it| A::STORING.has_gate(it)) {
+            ctx.checkpoint.has_gate = true;
+            ctx.note_restart(&supervision);
+        }
+        ctx
     }
 
     pub(crate) fn cold(&mut self) -> &mut ColdState {
@@ -212,7 +229,10 @@ impl<A: Actor> Context<A> {
     /// Ends the run with `exit` after the current message.
     pub fn stop_with(&mut self, exit: Exit) {
         self.cold().stop.get_or_insert_with(|| Box::new(exit));
-        self.checkpoint.wanted |= self.is_deleting();
+        if self.is_deleting() {
+            self.checkpoint.wanted = true;
+            self.begin_change();
+        }
     }
 
     /// Reports from `start` that the actor is not needed. This is not a failure: the start ends
@@ -233,7 +253,11 @@ impl<A: Actor> Context<A> {
         &mut self,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> AbortHandle {
-        let task = spawn_beside_actor(self.engine().runtime(), Box::pin(task));
+        let mut task: BoxFuture<'static, ()> = Box::pin(task);
+        if let gate @ Some(_) = self.gate_of_task() {
+            task = Box::pin(Gated { future: task, gate });
+        }
+        let task = spawn_beside_actor(self.engine().runtime(), task);
         self.cold().keep(task)
     }
 

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::exit::Exit;
@@ -84,7 +84,8 @@ impl Why {
 }
 
 /// Why an answer is missing. The message may have been handled.
-#[derive(Clone, Debug, PartialEq, Eq, Error, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(from = "SentLost", into = "SentLost")]
 #[non_exhaustive]
 pub enum Lost {
     /// The deadline passed.
@@ -104,22 +105,46 @@ pub enum Lost {
     #[error(
         "no answer before the deadline, because {0}; cast the message, or make the call in `ctx.pipe`"
     )]
-    #[serde(skip)]
     Cycle(String),
+    /// The answer depends on a change that could not be stored, for this reason.
+    #[error("{NOT_STORED}{0}")]
+    NotStored(String),
 }
 
-/// Earlier releases compare the variants of this type, so `Cycle` is not among those that they see.
-impl Serialize for Lost {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Self::Deadline | Self::Cycle(_) => {
-                serializer.serialize_unit_variant("Lost", 0, "Deadline")
-            }
-            Self::Dropped => serializer.serialize_unit_variant("Lost", 1, "Dropped"),
-            Self::Disconnected => serializer.serialize_unit_variant("Lost", 2, "Disconnected"),
-            Self::Undecodable(why) => {
-                serializer.serialize_newtype_variant("Lost", 3, "Undecodable", why)
-            }
+const NOT_STORED: &str = "the change was not stored: ";
+
+/// [`Lost`] between nodes. A further variant would be a frame that a node of another release cannot read.
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Lost")]
+enum SentLost {
+    Deadline,
+    Dropped,
+    Disconnected,
+    Undecodable(String),
+}
+
+impl From<Lost> for SentLost {
+    fn from(lost: Lost) -> Self {
+        match lost {
+            Lost::Deadline | Lost::Cycle(_) => Self::Deadline,
+            Lost::Dropped => Self::Dropped,
+            Lost::Disconnected => Self::Disconnected,
+            Lost::Undecodable(why) => Self::Undecodable(why),
+            Lost::NotStored(_) => Self::Undecodable(lost.to_string()),
+        }
+    }
+}
+
+impl From<SentLost> for Lost {
+    fn from(sent: SentLost) -> Self {
+        match sent {
+            SentLost::Deadline => Self::Deadline,
+            SentLost::Dropped => Self::Dropped,
+            SentLost::Disconnected => Self::Disconnected,
+            SentLost::Undecodable(why) => match why.strip_prefix(NOT_STORED) {
+                Some(why) => Self::NotStored(why.to_owned()),
+                None => Self::Undecodable(why),
+            },
         }
     }
 }

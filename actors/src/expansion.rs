@@ -16,6 +16,7 @@ pub use serde;
 use crate::actor::Actor;
 pub use crate::actor::NoState;
 use crate::context::Context;
+pub use crate::context::changes::{Storing, begin_change, store_earlier_changes};
 use crate::exit::Fault;
 use crate::messages::deadline::DEADLINE_MAX;
 use crate::messages::reply::Reply;
@@ -28,6 +29,8 @@ pub use crate::wire::arguments::NamedArguments;
 pub struct StateOf<T>(pub PhantomData<T>);
 
 impl<T: Wire> StateOf<T> {
+    pub const IS_SAVED: bool = true;
+
     pub fn saved(state: &T) -> Option<&T> {
         Some(state)
     }
@@ -38,6 +41,8 @@ impl<T: Wire> StateOf<T> {
 }
 
 pub trait Unsaved<T> {
+    const IS_SAVED: bool = false;
+
     fn saved(_: &T) -> Option<&NoState> {
         None
     }
@@ -170,6 +175,26 @@ pub trait JudgeOwnError {
 }
 
 impl<T> JudgeOwnError for Unanswered<T> {}
+
+/// Says whether a method that returns a `T` can end the run with its answer.
+#[derive(Debug)]
+pub struct Returning<T>(PhantomData<T>);
+
+impl<T> Returning<Result<T, Fault>> {
+    pub const CAN_CRASH: bool = true;
+}
+
+pub trait Harmless {
+    const CAN_CRASH: bool = false;
+}
+
+impl<T> Harmless for Returning<T> {}
+
+/// Answers with a fault. That ends the run, so no checkpoint follows for which the answer could wait.
+#[cold]
+pub fn send_fault<T: Send + 'static>(reply: Reply<T>, fault: T) {
+    reply.send_at_once(fault);
+}
 
 /// The answer of a method. `check` returns its fault, and logs any other error that no caller gets.
 #[derive(Debug)]

@@ -69,6 +69,8 @@ pub use cell::Activity;
 pub use cell::Control;
 pub use context::Context;
 pub use context::fill::Fill;
+#[doc(hidden)]
+pub use context::gate::PendingChange;
 pub use context::receipts::CheckpointError;
 pub use context::timer::Timer;
 pub use dead_letters::{DeadLetter, DeadLetters};

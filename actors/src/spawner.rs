@@ -133,9 +133,16 @@ pub trait Watch: Send + Sync + 'static {
     #[doc(hidden)]
     fn delete(&self, _stored: Box<dyn FnOnce() + Send>) {}
 
-    /// Called in place of a checkpoint, if the child saves no state.
+    /// Called in place of a checkpoint, if the child saves no state. With `stored`, answers wait for whatever else
+    /// is kept of it.
     #[doc(hidden)]
-    fn has_no_state(&self) {}
+    fn has_no_state(&self, _stored: Option<Box<dyn FnOnce() + Send>>) {}
+
+    /// Whether nothing has to be kept of the child for as long as it has its first state.
+    #[doc(hidden)]
+    fn is_blank(&self) -> bool {
+        false
+    }
 
     /// Called when the child cannot handle the reminder that it has just got.
     #[doc(hidden)]
@@ -163,6 +170,10 @@ pub struct TreePath {
     /// The path of the child from the root.
     pub child: String,
 }
+
+/// What the name of the tree of a service begins with. Internal: no promise of stability.
+#[doc(hidden)]
+pub const SERVICE_TREE_PREFIX: &str = "service:";
 
 /// How to start one run of a child.
 #[derive(Clone)]
@@ -194,6 +205,8 @@ pub struct Order {
     pub path: Option<TreePath>,
     /// The node on which the run is still active. It is adopted instead of started.
     pub adopted_from: Option<NodeId>,
+    /// Whether nobody counts on the state of the child, so that its answers wait for no checkpoint.
+    pub is_disposable: bool,
 }
 
 impl Order {
@@ -215,12 +228,17 @@ impl Order {
             arrivals: None,
             path: None,
             adopted_from: None,
+            is_disposable: settings.restart == Restart::Temporary,
         }
     }
 
     pub(crate) fn supervision(&self) -> Option<Supervision> {
         let watch = self.watch.clone()?;
-        Some(Supervision { watch, restart: self.restart })
+        // The replicas of a service come and go, and have to answer while their supervisor is away.
+        let is_replica =
+            self.path.as_ref().is_some_and(|path| path.tree.starts_with(SERVICE_TREE_PREFIX));
+        let restores = !self.is_disposable && !is_replica;
+        Some(Supervision { watch, restart: self.restart, restores })
     }
 }
 

@@ -23,7 +23,6 @@ impl Cart {
     }
 
     /// Returns the contents of the cart, or `None` if the item is not for sale.
-    #[stored]
     pub fn add(&mut self, item: u32) -> Option<Lines> {
         self.lines.push((item, *self.prices.0.get(&item)?));
         Some(self.lines.clone())

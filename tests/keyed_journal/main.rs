@@ -1,5 +1,6 @@
 //! The command `mobula` on keyed actors that are kept in a journal.
 
+mod changes;
 mod check;
 mod operators;
 mod released;

@@ -160,9 +160,9 @@ fn an_own_error_without_a_caller_is_logged_and_only_a_fault_or_a_lost_device_cra
         assert_eq!(lines_with("refused", &mut warnings).len(), 5);
 
         votes.fail().cast().unwrap();
-        assert_eq!(votes.vote().await, Ok(12));
+        assert_eq!(votes.vote().await, Ok(14));
         votes.lose_device().cast().unwrap();
-        assert_eq!(votes.vote().await, Ok(12));
+        assert_eq!(votes.vote().await, Ok(15));
     });
 }
 

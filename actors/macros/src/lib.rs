@@ -27,6 +27,7 @@ use syn::ItemImpl;
 /// | `kind = "shop.counter"` | lets the actor and its messages leave their node; without it, nothing needs serde |
 /// | `protocol = "shop.counter/2"` | names its messages (default: the kind and `/1`); without a kind, only those can leave the node |
 /// | `state = field` | saves this field in checkpoints (default: the whole actor, if it has serde's two traits) |
+/// | `periodic_checkpoints` | lets a crash undo the latest changes (default: nobody sees a change before it is stored) |
 /// | `no_checkpoints` | saves nothing |
 ///
 /// | a method may | and then |
@@ -39,7 +40,7 @@ use syn::ItemImpl;
 ///
 /// | attribute | effect |
 /// |---|---|
-/// | `#[stored]` | answers once a checkpoint with the change is stored |
+/// | `#[stored]` | takes a checkpoint right after the method, and answers once that is stored, also with `periodic_checkpoints` |
 /// | `#[when(condition)]` | puts the message off until the condition on `self` holds |
 /// | `#[one_way]` | makes a message without an answer, which can only be cast or sent, and is smaller |
 /// | `#[internal]` | makes a message that only this node can send, such as that of a timer or a pipe |

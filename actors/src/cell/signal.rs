@@ -29,6 +29,8 @@ pub(crate) enum Signal {
     ShowState(Box<dyn FnOnce(Result<Bytes, CheckpointError>) + Send>),
     /// The supervisor has stored the checkpoint with this sequence number.
     Stored(u64),
+    /// Like `Notice`, for a checkpoint that has failed.
+    NotStored(Box<dyn FnOnce(&mut dyn Any) + Send>),
     /// The next run; the actor knows its type.
     Start(Box<dyn Any + Send>),
 }

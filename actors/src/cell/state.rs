@@ -130,6 +130,8 @@ pub(super) enum Phase {
 pub(crate) struct Supervision {
     pub(crate) watch: Arc<dyn Watch>,
     pub(crate) restart: Restart,
+    /// Whether callers can count on a later run that continues from the checkpoints.
+    pub(crate) restores: bool,
 }
 
 impl CellState {
@@ -171,10 +173,6 @@ impl CellState {
     #[inline]
     pub(crate) fn kind_info(&self) -> &KindInfo {
         &self.kind_info
-    }
-
-    pub(crate) fn is_supervised(&self) -> bool {
-        self.inner().supervision().is_some()
     }
 
     pub(crate) fn supervision(&self) -> Option<Supervision> {

@@ -1,5 +1,6 @@
 //! When an actor takes a checkpoint, and how it reaches the supervisor.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +10,15 @@ use serde::de::DeserializeOwned;
 use crate::actor::Actor;
 use crate::cell::Signal;
 use crate::context::Context;
+use crate::context::changes::Storing;
 use crate::context::receipts::{CheckpointError, Receipts};
 use crate::engine::Engine;
-use crate::exit::Fault;
+use crate::exit::{Exit, Fault};
 use crate::id::ActorId;
 use crate::messages::reply::Reply;
 use crate::runtime::alarm::wake_by;
 use crate::runtime::clock::{LAG_MAX, Moment};
-use crate::spawner::Notice;
+use crate::spawner::{Notice, Watch};
 use crate::wire::{Analysis, Place, Slot, sampler_of_state, stored};
 
 /// The number of messages between two checkpoints.
@@ -57,9 +59,13 @@ impl<A: Actor> Context<A> {
         bytes.map(|bytes| stored::restoring(self.engine(), || decode(&bytes))).transpose()
     }
 
-    /// Takes a checkpoint after the current message, and returns its sequence number.
+    /// Takes a checkpoint after the current message, and returns its sequence number. In an actor that stores every
+    /// change, answers wait for it.
     pub fn checkpoint_now(&mut self) -> u64 {
         self.checkpoint.wanted = true;
+        if matches!(A::STORING, Storing::EveryChange | Storing::WithoutState) {
+            self.begin_change();
+        }
         self.cold().checkpoints + 1
     }
 
@@ -69,11 +75,8 @@ impl<A: Actor> Context<A> {
         &mut self,
         mut notice: impl FnMut(u64) -> A::Msg + Send + Sync + 'static,
     ) {
-        self.cold().on_stored = Some(Box::new(move |sequence, message| {
-            if let Some(message) = message.downcast_mut::<Option<A::Msg>>() {
-                *message = Some(notice(sequence));
-            }
-        }));
+        self.cold().on_stored =
+            Some(Box::new(move |sequence, slot| fill(slot, || notice(sequence))));
     }
 
     /// Delivers `notice(error)` each time a checkpoint of this run is refused or lost. A checkpoint that is
@@ -87,7 +90,8 @@ impl<A: Actor> Context<A> {
         self.receipts().report_to(Arc::new(move |error| {
             let Some(cell) = cell.upgrade() else { return };
             let notice = notice.clone();
-            cell.signal_run(epoch, cell.notice(move || notice(error)));
+            let make = move |slot: &mut dyn Any| fill(slot, || notice(error));
+            cell.signal_run(epoch, Signal::NotStored(Box::new(make)));
         }));
     }
 
@@ -98,7 +102,7 @@ impl<A: Actor> Context<A> {
     /// cluster and has replicas.
     ///
     /// If it is [refused or lost](Self::on_checkpoint_failed), the call fails with
-    /// [`CallError::Unknown`](crate::CallError::Unknown): the change is in memory, but may not survive.
+    /// [`CallError::Unknown`](crate::CallError::Unknown): the change may be in memory, but may not survive.
     ///
     /// # Examples
     /// ```
@@ -117,20 +121,28 @@ impl<A: Actor> Context<A> {
     /// ```
     pub fn reply_when_stored<T: Send + 'static>(&mut self, reply: Reply<T>, value: T) {
         let sequence = self.checkpoint_now();
+        self.begin_change();
         // The answer of `call_once` is part of that checkpoint, and its keeper holds it back.
         if self.checkpoint.follows_reminder && reply.is_detached() {
             return reply.send(value);
         }
-        self.receipts().defer(sequence, Box::new(move || reply.send(value)));
+        self.receipts().defer(sequence, reply.into_output(value));
         if !self.checkpoint.kept {
             self.checkpoint_failed(CheckpointError::Unsupervised);
         }
     }
 
-    fn receipts(&mut self) -> &Receipts {
-        let runtime = self.cell.engine().runtime();
-        let receipts = &mut self.cold.get_or_insert_default().receipts;
-        receipts.get_or_insert_with(|| Arc::new(Receipts::new(runtime.clone())))
+    pub(super) fn receipts(&mut self) -> &Arc<Receipts> {
+        let cell = &self.cell;
+        self.cold.get_or_insert_default().receipts.get_or_insert_with(|| {
+            let runtime = cell.engine().runtime().clone();
+            let epoch = cell.epoch();
+            let cell = Arc::downgrade(cell);
+            let retry = move || {
+                cell.upgrade().inspect(|cell| cell.signal_run(epoch, Signal::Checkpoint));
+            };
+            Arc::new(Receipts::new(runtime, Box::new(retry)))
+        })
     }
 
     fn tracks_checkpoints(&self) -> bool {
@@ -139,17 +151,28 @@ impl<A: Actor> Context<A> {
 
     fn checkpoint_failed(&mut self, error: CheckpointError) {
         report_not_stored(self.id(), std::any::type_name::<A>(), &error);
-        let cold = self.cold();
-        if let Some(receipts) = &cold.receipts {
-            receipts.fail(cold.checkpoints + 1, error);
+        if let Some(receipts) = &self.cold().receipts {
+            receipts.fail(error);
         }
     }
 }
 
+/// Puts a message into `slot`, which is an `Option` of its type.
+fn fill<M: 'static>(slot: &mut dyn Any, message: impl FnOnce() -> M) {
+    if let Some(slot) = slot.downcast_mut::<Option<M>>() {
+        *slot = Some(message());
+    }
+}
+
 /// The schedule of the next checkpoint.
+#[derive(Default)]
 pub(crate) struct Checkpointing {
-    messages: u32,
+    messages: u16,
     pub(crate) wanted: bool,
+    /// Answers and publications wait for the changes of this run.
+    pub(super) has_gate: bool,
+    /// They wait for a change that no checkpoint has yet.
+    pub(crate) is_changed: bool,
     /// The current message is a reminder or comes from `call_once`, and the next checkpoint records that.
     pub(crate) follows_reminder: bool,
     /// The current message does not count towards the next checkpoint.
@@ -163,19 +186,12 @@ pub(crate) struct Checkpointing {
 
 impl Checkpointing {
     pub(crate) fn new(kept: bool) -> Self {
-        Self {
-            messages: 0,
-            wanted: false,
-            follows_reminder: false,
-            skipped: false,
-            kept,
-            due_ms: 0,
-        }
+        Self { kept, ..Self::default() }
     }
 
     /// Counts additional messages besides the current one.
     pub(crate) fn count(&mut self, messages: u32) {
-        self.messages = self.messages.saturating_add(messages);
+        self.messages = self.messages.saturating_add(messages.try_into().unwrap_or(u16::MAX));
     }
 }
 
@@ -183,9 +199,12 @@ impl Checkpointing {
 pub(crate) fn after_message<A: Actor>(actor: &A, ctx: &mut Context<A>) {
     let skipped = std::mem::take(&mut ctx.checkpoint.skipped);
     if !skipped {
-        ctx.checkpoint.messages += 1;
+        ctx.checkpoint.count(1);
     }
-    if ctx.checkpoint.wanted || ctx.checkpoint.messages >= CHECKPOINT_MESSAGES {
+    if ctx.checkpoint.wanted
+        || u32::from(ctx.checkpoint.messages) >= CHECKPOINT_MESSAGES
+        || (ctx.checkpoint.is_changed && ctx.has_gathered_enough())
+    {
         take_checkpoint(actor, ctx);
     } else if ctx.checkpoint.due_ms == 0 && !skipped {
         let due = Moment::now() + CHECKPOINT_INTERVAL + LAG_MAX;
@@ -238,36 +257,72 @@ pub(crate) fn present_state<A: Actor>(
     state_of(ctx.engine(), &|| actor.checkpoint(), CHECKPOINT_BYTES_MAX)
 }
 
+/// Takes the checkpoint that a start has asked for, or else notes the first state of a new key.
+pub(crate) fn after_start<A: Actor>(actor: &A, ctx: &mut Context<A>) {
+    if ctx.checkpoint.wanted {
+        take_checkpoint(actor, ctx);
+    } else if ctx.supervisor_watch().is_some_and(|watch| watch.is_blank())
+        && let Ok(state) = present_state(Some(actor), ctx)
+    {
+        ctx.cold().first_state = Some(state);
+    }
+}
+
 /// Returns `false` if the actor has a state that could not be sent.
 fn try_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>, is_last: bool) -> bool {
-    ctx.checkpoint.wanted = false;
+    let is_awaited = std::mem::take(&mut ctx.checkpoint.is_changed);
+    let is_wanted = std::mem::take(&mut ctx.checkpoint.wanted) || is_awaited;
     ctx.checkpoint.messages = 0;
     ctx.checkpoint.follows_reminder = false;
-    let Some(supervision) = ctx.cell.supervision() else { return true };
+    let Some(watch) = ctx.cell.supervision().map(|it| it.watch) else { return true };
     if ctx.is_deleting() {
-        supervision.watch.delete(next_checkpoint(ctx).1);
+        watch.delete(next_checkpoint(ctx).1);
         return true;
     }
-    let max = if is_last { supervision.watch.checkpoint_bytes_max() } else { CHECKPOINT_BYTES_MAX };
+    let max =
+        if is_last || is_awaited { watch.checkpoint_bytes_max() } else { CHECKPOINT_BYTES_MAX };
     let state = state_of(ctx.engine(), &|| actor.checkpoint(), max)
         .and_then(|state| readable(ctx.engine(), Analysis::of_state::<A>, state));
-    if matches!(state, Err(CheckpointError::NoState)) {
-        supervision.watch.has_no_state();
-    }
-    let state = match state {
-        Ok(state) => state,
-        // Most actors take no checkpoints.
-        Err(CheckpointError::NoState) if !ctx.tracks_checkpoints() => return true,
-        Err(error) => {
-            let has_no_state = error == CheckpointError::NoState;
-            ctx.checkpoint_failed(error);
-            return has_no_state;
+    match state {
+        Ok(state) => {
+            // A key that has only been read leaves nothing behind.
+            let is_first_state = ctx.cold().first_state.as_ref() == Some(&state);
+            if is_wanted || !is_first_state || !watch.is_blank() {
+                send_checkpoint(ctx, &*watch, state);
+            }
         }
-    };
-    let (sequence, stored) = next_checkpoint(ctx);
-    let (actor, epoch) = (ctx.id(), ctx.epoch());
-    supervision.watch.notice(Notice::Checkpoint { actor, epoch, sequence, state, stored });
+        Err(CheckpointError::NoState) if ctx.has_gate() => {
+            let is_pending = ctx.receipts().pending(None).is_some();
+            watch.has_no_state(is_pending.then(|| next_checkpoint(ctx).1));
+        }
+        Err(CheckpointError::NoState) => {
+            watch.has_no_state(None);
+            // Most actors take no checkpoints.
+            if ctx.tracks_checkpoints() {
+                ctx.checkpoint_failed(CheckpointError::NoState);
+            }
+        }
+        Err(error) => {
+            if is_awaited {
+                let fault = Fault::new(format!("a change could not be stored: {error}"));
+                ctx.stop_with(Exit::Failed(fault));
+            }
+            ctx.checkpoint_failed(error);
+            return false;
+        }
+    }
     true
+}
+
+fn send_checkpoint<A: Actor>(ctx: &mut Context<A>, watch: &dyn Watch, state: Bytes) {
+    ctx.cold().first_state = None;
+    let (sequence, stored) = next_checkpoint(ctx);
+    let notice =
+        Notice::Checkpoint { actor: ctx.id(), epoch: ctx.epoch(), sequence, state, stored };
+    match &ctx.cold().receipts {
+        Some(receipts) => receipts.sending(|| watch.notice(notice)),
+        None => watch.notice(notice),
+    }
 }
 
 /// Returns the sequence number of a checkpoint that is about to be sent, and the function that confirms it.
@@ -275,13 +330,13 @@ fn next_checkpoint<A: Actor>(ctx: &mut Context<A>) -> (u64, Box<dyn FnOnce() + S
     let sequence = ctx.cold().checkpoints + 1;
     ctx.cold().checkpoints = sequence;
     let receipt = ctx.cold().receipts.clone().map(|receipts| receipts.issue(sequence));
-    let cell = Arc::downgrade(&ctx.cell);
+    let listener = ctx.cold().on_stored.is_some().then(|| Arc::downgrade(&ctx.cell));
     let epoch = ctx.epoch();
     let stored = move || {
         if let Some(receipt) = receipt {
             receipt.confirm();
         }
-        if let Some(cell) = cell.upgrade() {
+        if let Some(cell) = listener.and_then(|cell| cell.upgrade()) {
             cell.signal_run(epoch, Signal::Stored(sequence));
         }
     };

@@ -102,6 +102,7 @@ impl<A: Actor> Context<A> {
             } else if held.message.downcast_ref().is_some_and(&mut is_ready) {
                 let envelope = stashed.remove(place)?.typed()?;
                 self.deadline_ms = envelope.deadline_ms;
+                self.checkpoint.skipped = false;
                 return Some(envelope.message);
             } else {
                 place += 1;

@@ -11,6 +11,8 @@ use std::task::{Context, Poll};
 use self::cancel::Signal;
 use self::remote::RemoteReply;
 use crate::carrier::Carrier;
+use crate::context::gate::PendingChange;
+use crate::context::receipts::Output;
 use crate::error::CallError;
 use crate::id::ActorId;
 use crate::mailbox::sync::{AtomicBool, AtomicU64, Ordering};
@@ -95,13 +97,46 @@ impl<T: Send + 'static> Reply<T> {
     }
 
     /// Answers the call. If the caller has given up, the value is dropped.
+    ///
+    /// In a method or a pipe of an actor that stores its changes, the answer leaves once those are stored.
     #[inline(always)]
     pub fn send(self, value: T) {
         // Every method that is cast comes here, and an unwanted reply owns nothing.
         if self.is_unwanted() { std::mem::forget(self) } else { self.answer(value) }
     }
 
-    fn answer(mut self, value: T) {
+    fn answer(self, value: T) {
+        self.send_after(PendingChange::current(), value);
+    }
+
+    #[inline]
+    pub(crate) fn send_after(self, change: Option<PendingChange>, value: T) {
+        match change {
+            // The answer of `call_once` becomes part of a checkpoint, and its keeper holds it back.
+            Some(change) if !self.is_detached() => change.then(self.into_output(value)),
+            _ => self.send_at_once(value),
+        }
+    }
+
+    /// Returns the answer in a form that can wait for a checkpoint.
+    #[inline(never)]
+    pub(crate) fn into_output(self, value: T) -> Output {
+        Output::Reply(Box::new(move |stored| match stored {
+            Ok(()) => self.send_at_once(value),
+            Err(error) => self.fail(error),
+        }))
+    }
+
+    fn fail(mut self, error: CallError) {
+        match std::mem::replace(&mut self.0, Side::Spent) {
+            Side::Local(slot) => complete(&slot, Err(error)),
+            Side::Remote(remote) => remote.carrier.reply(remote.call, Err(error)),
+            Side::Unwanted | Side::Spent => {}
+        }
+    }
+
+    /// Answers with a value that shows nothing of a pending change.
+    pub(crate) fn send_at_once(mut self, value: T) {
         match std::mem::replace(&mut self.0, Side::Spent) {
             Side::Local(slot) => drop(slot.complete(Ok(value))),
             Side::Remote(remote) => remote.answer(&value),

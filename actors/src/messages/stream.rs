@@ -238,7 +238,7 @@ impl<T: Send + 'static> ReplyStream<T> {
         let fresh = (0..std::mem::take(&mut self.taken)).map(|_| Reply::pair(self.target));
         let (grants, slots): (Vec<_>, Vec<_>) = fresh.unzip();
         self.slots.extend(slots);
-        more.send(Grants(grants));
+        more.send_at_once(Grants(grants));
     }
 
     /// The first item has the deadline of its call instead.

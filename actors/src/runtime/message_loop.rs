@@ -15,16 +15,16 @@ use tracing::{Instrument, Span};
 
 use crate::actor::Actor;
 use crate::carrier::BoxFuture;
-use crate::cell::{Cell, CellState, Control, Envelope, Held, Metadata, Signal};
+use crate::cell::{Cell, Control, Envelope, Held, Metadata, Signal};
 use crate::context::checkpoint::{
     after_message, checkpoint_if_changed, checkpoint_if_due, present_state, take_checkpoint,
     take_last_checkpoint,
 };
+use crate::context::gate::Gated;
 use crate::context::{ColdState, Context};
 use crate::error::Why;
 use crate::exit::{Exit, Fault};
 use crate::mailbox::{Consumer, Pop, Rest};
-use crate::observe::Origin;
 use crate::runtime::departure::{Departure, Step, Waiting};
 use crate::runtime::run::{Running, stop_run};
 
@@ -67,8 +67,8 @@ pub(super) fn message_loop<A: Actor>(
                 break Box::new(Exit::Killed);
             };
             let claim = &mut claim;
-            let exit = if ctx.has_origin() {
-                Handling { handler: handle_traced(actor, (take(message),), ctx), claim }.await
+            let exit = if ctx.has_origin() || ctx.has_gate() {
+                Handling { handler: handle_boxed(actor, (take(message),), ctx), claim }.await
             } else {
                 Handling { handler: actor.handle(take(message), ctx), claim }.await
             };
@@ -111,6 +111,10 @@ fn poll_idle<A: Actor>(
     cx: &TaskContext<'_>,
 ) -> Poll<Next<A::Msg>> {
     loop {
+        // The turn ends here, or something else than a message follows (CH-1).
+        if let (true, Some(actor)) = (ctx.checkpoint.is_changed, &*actor) {
+            take_checkpoint(actor, ctx);
+        }
         if let Some(exit) = ctx.take_stop() {
             return Poll::Ready(Err(exit));
         }
@@ -229,7 +233,7 @@ impl<M: Send + 'static> Waiting for Mailbox<'_, '_, M> {
 fn handle_signal<A: Actor>(ctx: &mut Context<A>, signal: Signal) -> Option<A::Msg> {
     let mut message = None::<A::Msg>;
     ctx.deadline_ms = 0;
-    let is_receipt = matches!(signal, Signal::Stored(_));
+    let is_receipt = matches!(signal, Signal::Stored(_) | Signal::NotStored(_));
     match signal {
         Signal::Reminder(make) => {
             make(&mut message);
@@ -251,7 +255,7 @@ fn handle_signal<A: Actor>(ctx: &mut Context<A>, signal: Signal) -> Option<A::Ms
 /// Stores the message that follows from a signal in `message`, which is an `Option` of its type.
 fn make_message(signal: Signal, cold: Option<&mut ColdState>, message: &mut dyn Any) {
     match signal {
-        Signal::Notice(make) => make(message),
+        Signal::Notice(make) | Signal::NotStored(make) => make(message),
         Signal::Stored(sequence) => {
             if let Some(notice) = cold.and_then(|cold| cold.on_stored.as_mut()) {
                 notice(sequence, message);
@@ -295,27 +299,27 @@ fn refusal<A: Actor>(ctx: &mut Context<A>, mut metadata: Metadata) -> Option<fn(
     why
 }
 
-/// Handles a message in a span that continues the trace of its sender. The tuple makes the caller copy
-/// the message only in this case.
+/// Handles a message inside the gate of the run, and in a span that continues the trace of its sender. The tuple makes
+/// the caller copy the message only in this case.
 #[cold]
-fn handle_traced<'a, A: Actor>(
+fn handle_boxed<'a, A: Actor>(
     actor: &'a mut A,
     (message,): (A::Msg,),
     ctx: &'a mut Context<A>,
 ) -> BoxFuture<'a, Result<(), Fault>> {
-    let span = handling_span(ctx.take_origin(), &ctx.cell);
-    instrumented(Box::pin(actor.handle(message, ctx)), span)
-}
-
-fn handling_span(origin: Option<Origin>, cell: &CellState) -> Span {
-    origin.map_or_else(Span::none, |origin| origin.handling(cell))
+    let span = ctx.take_origin().map(|origin| origin.handling(&ctx.cell));
+    let gate = ctx.gate_of_handler();
+    instrumented(Box::pin(Gated { future: actor.handle(message, ctx), gate }), span)
 }
 
 fn instrumented(
     handler: BoxFuture<'_, Result<(), Fault>>,
-    span: Span,
+    span: Option<Span>,
 ) -> BoxFuture<'_, Result<(), Fault>> {
-    Box::pin(handler.instrument(span))
+    match span {
+        Some(span) => Box::pin(handler.instrument(span)),
+        None => handler,
+    }
 }
 
 pin_project! {

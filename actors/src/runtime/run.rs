@@ -9,7 +9,7 @@ use tracing::debug;
 use crate::actor::Actor;
 use crate::carrier::BoxFuture;
 use crate::cell::{Cell, CellState, StartSender};
-use crate::context::checkpoint::{checkpoint_if_changed, take_checkpoint};
+use crate::context::checkpoint::{after_start, checkpoint_if_changed, take_checkpoint};
 use crate::context::{ColdState, Context, Given};
 use crate::exit::{Exit, Fault};
 use crate::id::Epoch;
@@ -92,8 +92,8 @@ fn check_start<A: Actor>(
     if !running.ctx.cell.report_started() {
         return Err(Box::new(Exit::Killed));
     }
-    if let (true, Some(actor)) = (running.ctx.checkpoint.wanted, &running.actor) {
-        take_checkpoint(actor, &mut running.ctx);
+    if let Some(actor) = &running.actor {
+        after_start(actor, &mut running.ctx);
     }
     Ok(running)
 }

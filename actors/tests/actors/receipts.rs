@@ -75,7 +75,8 @@ async fn a_checkpoint_that_cannot_be_taken_fails_the_call_and_is_reported() {
         (&unsupervised, CheckpointError::Unsupervised),
     ] {
         let mut failures = failures(actor);
-        assert_eq!(increment(actor).await.unwrap(), UNKNOWN);
+        let reason = Lost::NotStored(error.to_string());
+        assert_eq!(increment(actor).await.unwrap(), Err(CallError::Unknown(reason)));
         assert_eq!(next(&mut failures).await, error);
     }
 }

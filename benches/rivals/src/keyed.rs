@@ -38,7 +38,8 @@ trait Counters: Clone + Send + Sync + 'static {
 #[derive(Serialize, Deserialize)]
 struct Counter(u64);
 
-#[mobula::actor(kind = "rivals.counter")]
+// The rivals store nothing.
+#[mobula::actor(kind = "rivals.counter", periodic_checkpoints)]
 impl Counter {
     fn new(_key: String) -> Self {
         Self(0)

@@ -35,7 +35,7 @@ struct State {
     log: VecDeque<Vector>,
 }
 
-#[mobula::actor(kind = "fraud.partition", state = state)]
+#[mobula::actor(kind = "fraud.partition", state = state, periodic_checkpoints)]
 impl Partition {
     fn new(number: usize, source: SourceRef) -> Self {
         Self { number, source, state: State::default(), unsaved: 0, has_worked: false }

@@ -40,7 +40,7 @@ struct State {
     verdicts: VecDeque<Verdict>,
 }
 
-#[mobula::actor(kind = "fraud.scorer", state = state)]
+#[mobula::actor(kind = "fraud.scorer", state = state, periodic_checkpoints)]
 impl Scorer {
     fn new(events: u64, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         ctx.on_checkpoint_stored(ScorerMsg::Stored);

@@ -142,7 +142,7 @@ impl<A: Kind> Shards<A> {
         let answers = replica.entries.get(key).map_or_default(|it| it.answers.clone());
         replica.write(key, Entry { answers, ..Entry::new(version, None) }, stored);
         drop(replica);
-        self.replicas.changed.notify_one();
+        self.replicas.note_changes([shard_of(key)]);
         self.unsubscribe_all(key);
     }
 }

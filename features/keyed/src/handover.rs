@@ -180,7 +180,7 @@ impl<A: Kind> Shards<A> {
         let is_latest = replica.entries.get(key).is_none_or(|known| known.version <= entry.version);
         if is_awaited && is_latest {
             replica.write(key, entry, Box::new(move || reply.send(Some(true))));
-            self.replicas.changed.notify_one();
+            self.replicas.note_changes([shard_of(key)]);
             self.replicas.taken.notify_one();
         } else {
             // A shard that this node has let go itself may yet be claimed by a node that awaits the key.

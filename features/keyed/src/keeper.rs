@@ -168,6 +168,11 @@ impl KeyCheckpoints {
         drop(lost);
     }
 
+    /// Whether the next checkpoint is needed for something else than the state.
+    fn has_other_changes(&self) -> bool {
+        self.has_new_answers() || self.schedule.lock().has_changed
+    }
+
     fn subscribers(&self) -> Option<Arc<dyn Subscribers>> {
         self.replicas.subscribers.get()?.upgrade()
     }
@@ -227,7 +232,7 @@ impl KeyCheckpoints {
                 entry.clone(),
                 Box::new(move || acknowledge(&writes, version)),
             );
-            self.replicas.changed.notify_one();
+            self.replicas.note_changes([self.shard]);
         }
         (writes.version, writes.latest) = (version, Some(Box::new(entry)));
         writes.waiting.push_back((version, stored));
@@ -307,11 +312,18 @@ impl Watch for KeyCheckpoints {
         self.delete_key(stored);
     }
 
-    fn has_no_state(&self) {
-        if self.has_new_answers() || self.schedule.lock().has_changed {
+    fn has_no_state(&self, stored: Option<Acknowledge>) {
+        if stored.is_some() || self.has_other_changes() {
             let state = self.replicas.get(self.shard).checkpoint(&self.key);
-            self.write(state.as_deref(), Box::new(|| ()));
+            self.write(state.as_deref(), stored.unwrap_or_else(|| Box::new(|| ())));
         }
+    }
+
+    fn is_blank(&self) -> bool {
+        let has_contents = self.replica().latest(&self.key).is_some_and(Entry::has_contents);
+        // Only a key with a state expires, which ends its subscriptions.
+        let is_subscribed = || self.subscribers().is_some_and(|it| it.has_subscribed(&self.key));
+        !has_contents && !self.has_other_changes() && !is_subscribed()
     }
 
     fn reminder_is_put_off(&self) {

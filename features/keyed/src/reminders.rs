@@ -22,8 +22,8 @@ use crate::protocol::{Millis, Reminder, millis, now};
 /// Adds reminders to the [`Context`] of a keyed actor.
 ///
 /// A reminder is a timer that is stored with the state of its key. It wakes an actor that sleeps, and follows it
-/// through moves and crashes. Each method takes a checkpoint after the current message; a method with `#[stored]`
-/// answers once that is safe.
+/// through moves and crashes. Each method takes a checkpoint after the current message, for which the answers of an
+/// actor that stores every change wait.
 ///
 /// # Examples
 /// ```

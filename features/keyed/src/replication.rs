@@ -9,7 +9,7 @@
 //!   backup for its shard.
 //! - **KB-2** The other copies of a shard are discarded, but only after its backup has all of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -41,19 +41,27 @@ impl<A: Kind> Shards<A> {
     /// Replicates until the node ends.
     pub(crate) async fn keep_replicated(self: Arc<Self>) {
         let mut views = self.directory.changes();
+        let mut last_view = None;
         // Each round starts at another shard, so that busy shards cannot starve the others.
         for first in (0..=Shard::MAX).cycle().step_by(ROUND_STRIDE) {
             if self.directory.node().is_none() {
                 return;
             }
             let view = self.directory.view();
+            let mut shards = std::mem::take(&mut *self.replicas.unreplicated.lock());
+            if last_view.replace(view.clone()).is_none_or(|last| !Arc::ptr_eq(&last, &view)) {
+                shards.extend(0..=Shard::MAX);
+            }
             // The view of a node that has ended is empty. That must not be taken to mean that its shards
             // need no backup (KB-1), and neither must that of a minority.
             let may_copy = !view.hosts.is_empty() && self.majority.vouches_for(&view);
-            let round = if may_copy { self.collect(first, &view) } else { BTreeMap::new() };
+            let round =
+                if may_copy { self.collect(&shards, first, &view) } else { BTreeMap::new() };
             let sent =
                 join_all(round.into_iter().map(|(backup, batch)| self.send(backup, batch))).await;
-            let has_discarded = self.discard_spare_copies(&view).await;
+            let has_discarded = self.discard_spare_copies(&shards, &view).await;
+            shards.retain(|shard| !self.is_replicated(*shard, &view));
+            self.replicas.unreplicated.lock().append(&mut shards);
             // A backup that has not answered gets a pause, even if further changes are waiting.
             if sent.contains(&false) || !may_copy {
                 tokio::time::sleep(VIEW_INTERVAL).await;
@@ -69,11 +77,25 @@ impl<A: Kind> Shards<A> {
         }
     }
 
+    /// Whether a shard needs no round until it changes, or the view does.
+    fn is_replicated(&self, shard: Shard, view: &View) -> bool {
+        self.replicas.get(shard).ownership.as_ref().is_none_or(|held| {
+            held.changes.is_empty()
+                && held.progress == Progress::Done
+                && held.backup == view.backup(shard, self.me)
+        })
+    }
+
     /// Returns the transfers of one round by their backup. Together they fill about one page.
-    fn collect(&self, first: Shard, view: &View) -> BTreeMap<Option<NodeId>, Vec<ShardTransfer>> {
+    fn collect(
+        &self,
+        shards: &BTreeSet<Shard>,
+        first: Shard,
+        view: &View,
+    ) -> BTreeMap<Option<NodeId>, Vec<ShardTransfer>> {
         let mut round = BTreeMap::<_, Vec<_>>::new();
         let mut room = PAGE_BYTES;
-        for shard in (first..=Shard::MAX).chain(0..first) {
+        for &shard in shards.range(first..).chain(shards.range(..first)) {
             let backup = view.backup(shard, self.me);
             if let Some(transfer) =
                 next_transfer(&mut self.replicas.get(shard), shard, backup, &mut room)
@@ -137,13 +159,13 @@ impl<A: Kind> Shards<A> {
 
     /// Tells the other hosts to drop the shards that are complete on their backups (KB-2). Returns whether all have
     /// answered.
-    async fn discard_spare_copies(&self, view: &View) -> bool {
+    async fn discard_spare_copies(&self, shards: &BTreeSet<Shard>, view: &View) -> bool {
         let copied = |shard| {
             let replica = self.replicas.get(shard);
             let held = replica.serving().filter(|held| held.progress == Progress::Copied)?;
             Some((shard, held.term, held.backup))
         };
-        let copied: Vec<_> = (0..=Shard::MAX).filter_map(copied).collect();
+        let copied: Vec<_> = shards.iter().copied().filter_map(copied).collect();
         let others = view.hosts.iter().filter(|host| **host != self.me && !copied.is_empty());
         let discards = others.map(|host| {
             let spare = copied.iter().filter(|(.., backup)| *backup != Some(*host));

@@ -9,7 +9,7 @@
 //! - **KU-2** The messages that an actor has not handled when it ends keep their order, and go
 //!   before those in the inbox.
 //! - **KU-3** An actor that is a member of a group does not depart for being idle.
-//! - **KU-4** A key that has a state and cannot be served, or that only another host can serve, keeps its casts.
+//! - **KU-4** A key that is not new and cannot be served, or that only another host can serve, keeps its casts.
 //!   Its callers get the reason.
 //! - **KU-5** A deletion is the checkpoint of the message that has called `ctx.stop()`.
 //! - **KU-6** An actor that calls `ctx.stop()` while it starts for a new key has refused that key and its messages.
@@ -59,7 +59,8 @@ pub(crate) struct KeyRun<'a, A: Kind> {
 
 struct FailedStart {
     error: SpawnError,
-    has_state: bool,
+    /// Whether the key has run before, and has neither been deleted nor forgotten since.
+    is_known: bool,
 }
 
 /// How long an actor that has to move may take.
@@ -145,7 +146,9 @@ impl<A: Kind<Args: Key>> Runner<A> {
         } else {
             keeper.pause_starts();
         }
-        Some(FailedStart { error, has_state: keeper.replica().checkpoint(&keeper.key).is_some() })
+        // A key that has moved while it was awake may not have needed a checkpoint yet.
+        let is_known = keeper.replica().latest(&keeper.key).is_some_and(|it| !it.is_deleted());
+        Some(FailedStart { error, is_known })
     }
 
     /// Runs the actor, and restarts it for as long as it has work on this node.
@@ -230,7 +233,7 @@ impl<A: Kind> Shards<A> {
     async fn fail_start(
         &self,
         inbox: &Inbox<A::Msg>,
-        FailedStart { error, has_state }: FailedStart,
+        FailedStart { error, is_known }: FailedStart,
     ) {
         // With groups left in the inbox, the key would be activated again at once.
         inbox.take_groups();
@@ -248,7 +251,7 @@ impl<A: Kind> Shards<A> {
             false => Why::denied_for_now(&error.to_string()),
         };
         let retry_at = (!is_unreadable).then(|| Instant::now() + RETRY_PAUSE);
-        while has_state && !self.directory.view().staying.is_empty() {
+        while is_known && !self.directory.view().staying.is_empty() {
             let is_due = retry_at.is_some_and(|at| at <= Instant::now())
                 || version() != failed_version
                 || inbox.take_wake();

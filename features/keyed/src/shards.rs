@@ -1,5 +1,6 @@
 //! The shards of one kind on this node, and its answers to the other hosts.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
@@ -24,7 +25,9 @@ pub(crate) const HANDOVER_POLL: Duration = Duration::from_millis(2);
 /// The copies of all shards.
 pub(crate) struct Replicas {
     shards: Vec<Mutex<Replica>>,
-    /// There is something to replicate.
+    /// The shards that may have something to replicate.
+    pub(crate) unreplicated: Mutex<BTreeSet<Shard>>,
+    /// Shards have been added to those.
     pub(crate) changed: Notify,
     /// Keys may have begun to be awaited.
     pub(crate) awaits: Notify,
@@ -47,6 +50,7 @@ impl Replicas {
         let replica = |_| Mutex::new(Replica::new(Agenda::new(expiry, alarm.clone())));
         Self {
             shards: (0..=Shard::MAX).map(replica).collect(),
+            unreplicated: Mutex::default(),
             changed: Notify::new(),
             awaits: Notify::new(),
             lost: Notify::new(),
@@ -60,6 +64,12 @@ impl Replicas {
 
     pub(crate) fn get(&self, shard: Shard) -> MutexGuard<'_, Replica> {
         self.shards[usize::from(shard)].lock()
+    }
+
+    /// Has the next round of replication look at these shards.
+    pub(crate) fn note_changes(&self, shards: impl IntoIterator<Item = Shard>) {
+        self.unreplicated.lock().extend(shards);
+        self.changed.notify_one();
     }
 }
 

@@ -33,6 +33,8 @@ pub(crate) trait Subscribers: KeyHost {
 
     /// Has the next run of a key told that it has returned to its last checkpoint.
     fn note_crash(&self, key: &str);
+
+    fn has_subscribed(&self, key: &str) -> bool;
 }
 
 impl<A: Kind> KeyHost for Shards<A> {
@@ -73,6 +75,10 @@ impl<A: Kind> Subscribers for Shards<A> {
             .filter_map(|(_, relay)| relay)
             .for_each(|relay| relay.note_crash(self.id(key)));
     }
+
+    fn has_subscribed(&self, key: &str) -> bool {
+        self.topics_of(key).next().is_some()
+    }
 }
 
 impl<A: Kind> Shards<A> {
@@ -90,10 +96,6 @@ impl<A: Kind> Shards<A> {
                 keys(&list).filter(|key| !is_here(key)).for_each(|key| this.activations.rouse(key));
             }
         });
-    }
-
-    pub(crate) fn is_subscribed(&self, key: &str) -> bool {
-        self.topics_of(key).next().is_some()
     }
 
     /// Returns the topics to which a key has subscribed, each with its relay if this node has one.
@@ -119,7 +121,7 @@ impl<A: Kind> Shards<A> {
             all.extend(is_listed.then_some(key));
             let state = (!all.is_empty()).then(|| ByteBuf::from(all.join("\0")));
             replica.write(&name, Entry::new(version, state), Box::new(|| ()));
-            self.replicas.changed.notify_one();
+            self.replicas.note_changes([shard_of(key)]);
         }
         was_listed
     }

@@ -137,7 +137,7 @@ impl<A: Kind> Shards<A> {
         leavers.push((self.me, self.activations.leavers(shards)));
         shards.iter().for_each(|shard| self.begin_serving(*shard, term, view, &leavers));
         shards.iter().for_each(|shard| self.start_subscribers(*shard));
-        self.replicas.changed.notify_one();
+        self.replicas.note_changes(shards.iter().copied());
         self.replicas.awaits.notify_one();
         self.replicas.taken.notify_one();
         Some(if self.switch.has_switched() { 0 } else { lost })

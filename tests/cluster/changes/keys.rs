@@ -141,7 +141,7 @@ async fn a_member_of_a_group_stays_awake_and_keeps_its_group_when_it_moves() {
     for room in &members {
         room.call(|reply| RoomMsg::Join("news".into(), reply)).timeout(PATIENCE).await.unwrap();
     }
-    read(&first.keyed::<Room>("no member")).await;
+    say(&[first.keyed::<Room>("no member")], 0..1).await;
     eventually(async || first.keyed_status::<Room>().filter(|it| (it.running, it.keys) == (24, 1)))
         .await;
 

@@ -1,5 +1,6 @@
 //! Actors that are written with `#[mobula::actor]`.
 
+mod changes;
 mod compiler;
 mod deploys;
 mod hosts;

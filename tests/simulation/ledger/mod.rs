@@ -1,4 +1,4 @@
-//! The invariant of all tests with faults: an answered `#[stored]` call is never lost or applied twice, unless the loss
+//! The invariant of all tests with faults: an answered call is never lost or applied twice, unless the loss
 //! is reported.
 //!
 //! A test builds its nodes with [`Books::program`], and runs its faults inside [`Ledger::audit`]. Meanwhile, the ledger
@@ -102,7 +102,6 @@ impl Account {
     }
 
     /// Returns all entries.
-    #[stored]
     pub fn book(&mut self, entry: Entry) -> Vec<Entry> {
         self.0.push(entry);
         let (time, machine) = (Instant::now(), Handle::current().id());

@@ -2,6 +2,7 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
+use syn::Type;
 
 use super::local;
 use crate::parse::{Actor, Answer, Method};
@@ -16,7 +17,8 @@ pub(super) fn handle(actor: &Actor) -> TokenStream {
             let reply = local("reply");
             quote!(if #reply.is_abandoned() { ::core::result::Result::Ok(()) } else)
         });
-        quote!(#(#cfgs)* #pattern => #skip { #body },)
+        let storing = storing(actor, method);
+        quote!(#(#cfgs)* #pattern => #skip { #storing #body },)
     });
     let dispatch = quote!(match #message { #(#arms)* });
     let body = match is_ready(actor) {
@@ -64,6 +66,27 @@ fn is_ready(actor: &Actor) -> Option<TokenStream> {
     })
 }
 
+/// Returns the statements that tell the context what a method may do to the state.
+fn storing(actor: &Actor, method: &Method) -> TokenStream {
+    let ctx = local("ctx");
+    let function = &method.function;
+    let returns_nothing = matches!(&function.output, Type::Tuple(tuple) if tuple.elems.is_empty());
+    let may_delay_or_undo = match &method.answer {
+        _ if function.is_async => quote!(true),
+        Answer::Value(ty) => quote!(::mobula::actors::expansion::Returning::<#ty>::CAN_CRASH),
+        Answer::Future(_) | Answer::Stream(_) => quote!(false),
+        Answer::None | Answer::Reply(_) | Answer::Sender(_) => quote!(!#returns_nothing),
+    };
+    let is_change = method.stored.is_some() || (function.mutates && !actor.options.is_periodic);
+    let change = is_change.then(|| quote!(::mobula::actors::expansion::begin_change(#ctx);));
+    quote! {
+        if #may_delay_or_undo {
+            ::mobula::actors::expansion::store_earlier_changes(self, #ctx)?;
+        }
+        #change
+    }
+}
+
 /// Returns statements that end with a `Result<(), Fault>`.
 fn arm(actor: &Actor, method: &Method) -> TokenStream {
     let [ctx, reply, value, outcome] = ["ctx", "reply", "value", "outcome"].map(local);
@@ -82,14 +105,19 @@ fn arm(actor: &Actor, method: &Method) -> TokenStream {
             });
             quote!(#checkpoint #finished #judge)
         }
-        // After a fault the state may be half changed, so it is not stored.
-        Answer::Value(_) if method.stored.is_some() => quote! {
-            let #value = #call;
-            #check
-            if #outcome.is_ok() { #ctx.reply_when_stored(#reply, #value) } else { #reply.send(#value) }
-            #outcome
-        },
-        Answer::Value(_) => quote!(let #value = #call; #check #reply.send(#value); #outcome),
+        Answer::Value(_) => {
+            let send = match method.stored {
+                Some(_) => quote!(#ctx.reply_when_stored(#reply, #value)),
+                None => quote!(#reply.send(#value)),
+            };
+            // After a fault the state may be half changed, so it is not stored.
+            quote! {
+                let #value = #call;
+                #check
+                if #outcome.is_ok() { #send } else { ::mobula::actors::expansion::send_fault(#reply, #value) }
+                #outcome
+            }
+        }
         Answer::Future(_) => quote! {
             let #value = #call;
             ::mobula::actors::expansion::run_beside(#ctx, async move {

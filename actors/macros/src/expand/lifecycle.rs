@@ -12,13 +12,15 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let (start, handle) = (start(actor), dispatch::handle(actor));
     let (saved_state, stop) = (saved_state(actor), actor.on_stop.as_ref().map(stop));
     let (internal, kind) = (internal_messages(actor), kind::expand(actor));
+    let storing = storing(actor);
     quote! {
         #[allow(unused_imports, unused_mut, unused_variables, unreachable_code, clippy::all)]
         const _: () = {
-            use ::mobula::actors::expansion::{CheckResult as _, CheckValue as _, JudgeOwnError as _, Unsaved as _};
+            use ::mobula::actors::expansion::{CheckResult as _, CheckValue as _, Harmless as _, JudgeOwnError as _, Unsaved as _};
 
             impl ::mobula::actors::Actor for #ty {
                 type Msg = #message;
+                const STORING: ::mobula::actors::expansion::Storing = #storing;
                 #start
                 #handle
                 #saved_state
@@ -86,6 +88,25 @@ fn constructed(actor: &Actor, new: &Function) -> (TokenStream, TokenStream) {
     let question_mark = can_fail.then(|| quote_spanned!(new.output.span()=> ?));
     let (args, call) = (local("args"), new.call(&TokenStream::new()));
     (args_type, quote!({ let #pattern = #args; #call #question_mark }))
+}
+
+/// Returns the expression that says which changes are stored before anybody sees them.
+fn storing(actor: &Actor) -> TokenStream {
+    let storing = quote!(::mobula::actors::expansion::Storing);
+    let with_state = if !actor.options.is_periodic {
+        quote!(#storing::EveryChange)
+    } else if actor.methods.iter().any(|method| method.stored.is_some()) {
+        quote!(#storing::MarkedChanges)
+    } else {
+        quote!(#storing::Periodically)
+    };
+    match actor.options.state {
+        State::Whole => quote! {
+            if ::mobula::actors::expansion::StateOf::<Self>::IS_SAVED { #with_state } else { #storing::WithoutState }
+        },
+        State::Field(_) => with_state,
+        State::Nothing => quote!(#storing::WithoutState),
+    }
 }
 
 fn saved_state(actor: &Actor) -> Option<TokenStream> {

@@ -39,6 +39,8 @@ pub(crate) struct Function {
     pub(crate) is_async: bool,
     /// Whether it takes `self` by value.
     pub(crate) consumes: bool,
+    /// Whether it takes `&mut self`.
+    pub(crate) mutates: bool,
     pub(crate) parameters: Vec<Parameter>,
     /// `()` if it has no return type.
     pub(crate) output: Type,
@@ -95,6 +97,9 @@ impl Function {
             consumes: signature
                 .receiver()
                 .is_some_and(|it| !matches!(it.kind, syn::ReceiverKind::Reference(..))),
+            mutates: signature
+                .receiver()
+                .is_some_and(|it| matches!(it.kind, syn::ReceiverKind::Reference(_, _, Some(_)))),
             parameters: parameters.collect::<Result<_>>()?,
             output: match &signature.output {
                 ReturnType::Default => parse_quote_spanned!(signature.ident.span()=> ()),

@@ -11,6 +11,8 @@ pub(crate) struct Options {
     /// Present if the messages can leave their node, as those of every actor with a kind can.
     pub(crate) protocol: Option<LitStr>,
     pub(crate) state: State,
+    /// Only the methods with `#[stored]` wait for a checkpoint.
+    pub(crate) is_periodic: bool,
 }
 
 /// What a checkpoint has.
@@ -40,13 +42,16 @@ impl Options {
             "kind" if self.kind.is_none() => self.kind = Some(option.value()?.parse()?),
             "protocol" if self.protocol.is_none() => self.protocol = Some(option.value()?.parse()?),
             "state" if !has_state => self.state = State::Field(option.value()?.parse()?),
-            "no_checkpoints" if !has_state => self.state = State::Nothing,
-            "kind" | "protocol" | "state" | "no_checkpoints" => {
+            "no_checkpoints" if !has_state && !self.is_periodic => self.state = State::Nothing,
+            "periodic_checkpoints" if !matches!(self.state, State::Nothing) => {
+                self.is_periodic = true;
+            }
+            "kind" | "protocol" | "state" | "no_checkpoints" | "periodic_checkpoints" => {
                 return Err(option.error("this contradicts an earlier option"));
             }
             _ => {
                 return Err(option.error(
-                    "the options are `kind = \"..\"`, `protocol = \"..\"`, `state = field` and `no_checkpoints`",
+                    "the options are `kind = \"..\"`, `protocol = \"..\"`, `state = field`, `periodic_checkpoints` and `no_checkpoints`",
                 ));
             }
         }

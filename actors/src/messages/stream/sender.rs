@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use thiserror::Error;
 use tokio::time::Sleep;
 
+use crate::context::gate::PendingChange;
 use crate::error::Why;
 use crate::exit::Fault;
 use crate::id::ActorId;
@@ -129,7 +130,7 @@ impl<T: Send + 'static> StreamSender<T> {
             }
         };
         if let Some(grant) = self.grants.pop_front() {
-            grant.send(Packet::Item(item, more));
+            grant.send_after(PendingChange::before_stream_item(), Packet::Item(item, more));
         }
     }
 }

@@ -28,7 +28,9 @@ use std::time::Duration;
 
 use mobula_actors::demand::GrantedDevices;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::spawner::{Hosted, Local, Order, Request, Seed, start_here};
+use mobula_actors::spawner::{
+    Hosted, Local, Order, Request, SERVICE_TREE_PREFIX, Seed, start_here,
+};
 use mobula_actors::{Control, Departure, Exit, Restart, Settings, SpawnError};
 use mobula_decisions::machine::SharedSort;
 use parking_lot::{Mutex, MutexGuard};
@@ -308,6 +310,7 @@ impl Hosting {
         let supervised = order.watch.is_some();
         let watch = HostWatch { hosting: Arc::downgrade(&self), home, supervised };
         order.watch = Some(Arc::new(watch));
+        order.is_disposable |= !supervised || self.is_replica(actor);
         let previous = previous.map(|control| Arc::new(Local(control)) as Arc<_>);
         let request = Request { seed, settings, order, previous, avoid: Vec::new() };
         let mut guard =
@@ -359,6 +362,13 @@ impl Hosting {
         }
         running.remove(&actor);
         Ok(None)
+    }
+
+    /// Whether an admitted actor is a replica of a service.
+    fn is_replica(&self, actor: ActorId) -> bool {
+        let running = self.running();
+        let position = running.get(&actor).and_then(|run| run.position.as_ref());
+        position.is_some_and(|position| position.tree.name.starts_with(SERVICE_TREE_PREFIX))
     }
 
     /// Records that a run is alive.

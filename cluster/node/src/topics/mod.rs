@@ -45,6 +45,7 @@ pub use self::topic::{Publish, Topic};
 #[doc(hidden)]
 pub mod internals {
     pub use super::message::{Encoded, Item, Message};
+    pub use super::outbox::Publication;
     pub use super::relay::Relay;
     pub use super::roster::{Change, Record, Roster, Seat, Watcher};
     pub use super::sinks::{KeyHost, Offer, SubscribedKey};

@@ -4,13 +4,14 @@
 //! without an answer is sent again for as long as its receiver is a member.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{CallError, DEADLINE_MAX, SpawnBoxed, Why};
+use mobula_actors::{CallError, DEADLINE_MAX, PendingChange, SpawnBoxed, Why};
 use parking_lot::MutexGuard;
 use tokio::time::{sleep, timeout};
 
@@ -43,6 +44,29 @@ struct Member {
     has_sender: bool,
 }
 
+/// A message that its topic has accepted, and that is yet to be sent.
+pub struct Publication {
+    relay: Arc<Relay>,
+    body: Encoded,
+}
+
+impl Publication {
+    /// Sends the message. In an actor with a pending change, it leaves once that is stored.
+    pub fn send(self) {
+        let push = move || self.relay.push(self.body);
+        match PendingChange::current() {
+            Some(change) => change.then_publish(push),
+            None => push(),
+        }
+    }
+}
+
+impl fmt::Debug for Publication {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Publication").field(&self.relay.name()).finish()
+    }
+}
+
 impl Relay {
     /// Publishes a value once there is room.
     ///
@@ -54,25 +78,54 @@ impl Relay {
         patience: Duration,
     ) -> BoxFuture<'static, Result<(), TopicError>> {
         Box::pin(async move {
-            let (bytes, max) = (body.bytes.len(), self.topics.message_bytes_max);
-            if bytes > max {
-                return Err(TopicError::TooLarge { bytes, max });
-            }
-            // A task that only publishes must let the relay run.
-            tokio::task::coop::consume_budget().await;
-            self.hear_members().await;
-            let (mut body, mut result) = (Some(body), Err(TopicError::NoNode));
-            let mut attempt = || {
-                let outbox = self.outbox();
-                result = self.topics.check_open().and_then(|()| self.check_room(&outbox));
-                body.take_if(|_| result.is_ok()).map(|body| self.push_into(outbox, body)).is_some()
-            };
-            if !attempt() {
-                // The last attempt has left the reason.
-                let _ = timeout(patience.min(DEADLINE_MAX), self.until(attempt)).await;
-            }
-            result
+            self.when_room(body, patience, |outbox, body| self.push_into(outbox, body)).await
         })
+    }
+
+    /// Like [`publish`](Self::publish), but leaves it to the caller to send the message.
+    ///
+    /// # Errors
+    /// As for [`Topic::publish`](super::Topic::publish).
+    pub fn accept(
+        self: Arc<Self>,
+        body: Encoded,
+        patience: Duration,
+    ) -> BoxFuture<'static, Result<Publication, TopicError>> {
+        Box::pin(async move {
+            self.when_room(body, patience, |_, body| Publication { relay: self.clone(), body })
+                .await
+        })
+    }
+
+    /// Passes a value to `take` once there is room for it.
+    async fn when_room<T>(
+        self: &Arc<Self>,
+        body: Encoded,
+        patience: Duration,
+        take: impl Fn(MutexGuard<'_, Outbox>, Encoded) -> T,
+    ) -> Result<T, TopicError> {
+        let (bytes, max) = (body.bytes.len(), self.topics.message_bytes_max);
+        if bytes > max {
+            return Err(TopicError::TooLarge { bytes, max });
+        }
+        // A task that only publishes must let the relay run.
+        tokio::task::coop::consume_budget().await;
+        self.hear_members().await;
+        let mut body = Some(body);
+        let mut result = Err(TopicError::NoNode);
+        let mut attempt = || {
+            let outbox = self.outbox();
+            match self.topics.check_open().and_then(|()| self.check_room(&outbox)) {
+                Ok(()) => result = body.take().map(|it| take(outbox, it)).ok_or(TopicError::NoNode),
+                Err(error) => result = Err(error),
+            }
+            result.is_ok()
+        };
+        if !attempt() {
+            // The last attempt has left the reason.
+            let _ = timeout(patience.min(DEADLINE_MAX), self.until(attempt)).await;
+        }
+        result
     }
 
     /// Waits until all members have what has been published on this node.

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::wire::Analysis;
-use mobula_actors::{Actor, Context, DEADLINE_DEFAULT, Wire};
+use mobula_actors::{Actor, Context, DEADLINE_DEFAULT, PendingChange, Wire};
 
 use super::error::{PublishError, TopicError};
 use super::message::Encoded;
+use super::outbox::Publication;
 use super::presence::Presence;
 use super::relay::Relay;
 use super::roster::Roster;
@@ -50,6 +51,7 @@ pub struct Publish<T> {
     relay: Arc<Relay>,
     message: T,
     timeout: Duration,
+    is_at_once: bool,
 }
 
 impl Node {
@@ -81,7 +83,8 @@ impl<T: Wire + Clone + Sync> Topic<T> {
     }
 
     /// Publishes a message, and waits if subscribers or their nodes are too far behind (default timeout 5 s,
-    /// see [`Publish::timeout`]). When this returns, the message is queued for all of them.
+    /// see [`Publish::timeout`]). When this returns, the message is queued for all of them. In an actor that stores its
+    /// changes, it is queued once the pending change is stored, and never if that is undone (see [`Publish::at_once`]).
     ///
     /// # Errors
     /// Returns the message with [`TopicError::Full`] or [`TopicError::Unconfirmed`] if the time is up, and with
@@ -90,7 +93,7 @@ impl<T: Wire + Clone + Sync> Topic<T> {
     /// # Cancel safety
     /// If the future is dropped while it waits, the message has not been published.
     pub fn publish(&self, message: T) -> Publish<T> {
-        Publish { relay: self.relay.clone(), message, timeout: DEADLINE_DEFAULT }
+        Publish { relay: self.relay.clone(), message, timeout: DEADLINE_DEFAULT, is_at_once: false }
     }
 
     /// Waits up to 5 s until all nodes with subscribers have the messages that this node has published so far.
@@ -179,6 +182,21 @@ impl<T> Publish<T> {
         self.timeout = timeout;
         self
     }
+
+    /// Does not wait for the pending change of the calling actor, as suits the progress of a long method. A crash can
+    /// then undo what the message announces.
+    ///
+    /// # Examples
+    /// ```
+    /// # async fn report(progress: mobula_node::topics::Topic<u8>) -> Result<(), mobula_actors::Fault> {
+    /// progress.publish(50).at_once().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn at_once(mut self) -> Self {
+        self.is_at_once = true;
+        self
+    }
 }
 
 impl<T: Wire> IntoFuture for Publish<T> {
@@ -186,10 +204,16 @@ impl<T: Wire> IntoFuture for Publish<T> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { relay, message, timeout } = self;
+        let Self { relay, message, timeout, is_at_once } = self;
         let body = Encoded::of(relay.engine(), &message);
         Box::pin(async move {
-            let published = async { relay.publish(body?, timeout).await };
+            let published = async {
+                match PendingChange::current().filter(|_| !is_at_once) {
+                    Some(change) if change.is_full() => Err(TopicError::Full(None)),
+                    Some(_) => relay.accept(body?, timeout).await.map(Publication::send),
+                    None => relay.publish(body?, timeout).await,
+                }
+            };
             published.await.map_err(|why| PublishError { message, why })
         })
     }

@@ -60,6 +60,8 @@ struct StartFrame<'a, A> {
     /// All devices if there are several.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     devices: Vec<DeviceShare>,
+    /// Whether a later run continues from its state.
+    is_restored_later: bool,
 }
 
 impl<A> ProcessArgs<A> {
@@ -162,6 +164,7 @@ impl<M: Protocol, A: Wire> Process<M, A> {
             message_ms: program.busy.map(ms),
             store,
             devices: if devices.len() > 1 { devices } else { Vec::new() },
+            is_restored_later: ctx.is_restored_later(),
         };
         let mut start = wire::encode_cold(&self.session.carrier, &start_frame)?;
         self.session.link.out.push(START, 0, &start.head);

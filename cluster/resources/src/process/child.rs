@@ -183,6 +183,8 @@ struct StartFrame {
     store: Option<ActorRef<StoreMsg>>,
     #[serde(default)]
     devices: Vec<DeviceShare>,
+    #[serde(default)]
+    is_restored_later: bool,
 }
 
 impl Child<'_> {
@@ -256,6 +258,7 @@ impl Child<'_> {
             checkpoint: start_frame.state.map(|state| state.0),
             device: start_frame.device,
             watch: Some(self.reporter.clone()),
+            is_disposable: !start_frame.is_restored_later,
             ..Order::new(&Settings::default())
         };
         let (actor, devices) = (order.id, start_frame.devices);

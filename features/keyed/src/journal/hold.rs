@@ -26,6 +26,7 @@ use crate::limits::RETRY_PAUSE;
 use crate::protocol::{Deletion, Entry, Millis, millis, now};
 use crate::sharding::Inbox;
 use crate::shards::Shards;
+use crate::subscriptions::Subscribers;
 
 /// The pause before another attempt to claim a key that a living node still holds.
 const CLAIM_PAUSE: Duration = Duration::from_millis(100);
@@ -156,7 +157,7 @@ impl<'a, A: Kind> Hold<'a, A> {
         let in_memory = in_memory.filter(|entry| !entry.is_void());
         let (has_to_move, is_new) = (in_memory.is_some(), record.is_none());
         // The journal keeps a record of each key that has subscribed.
-        if is_new && !has_to_move && shards.is_subscribed(&keeper.key) {
+        if is_new && !has_to_move && shards.has_subscribed(&keeper.key) {
             tracing::warn!(
                 target: "mobula::keyed", kind = A::NAME, key = keeper.key,
                 "a key was erased from the journal, but its subscriptions remain and start it again: \
@@ -185,7 +186,7 @@ impl<'a, A: Kind> Hold<'a, A> {
             );
         }
         // After a full stop, only the start of its actor can subscribe again (KS-1).
-        let has_to_subscribe = record.is_subscribed && !self.shards.is_subscribed(key);
+        let has_to_subscribe = record.is_subscribed && !self.shards.has_subscribed(key);
         Entry { is_awake: record.is_awake || has_to_subscribe, ..record.into_entry() }
     }
 
@@ -198,7 +199,7 @@ impl<'a, A: Kind> Hold<'a, A> {
             let stored = Box::new(move || _ = stored.send(()));
             replica.write(&self.keeper.key, Entry::new(version, None), stored);
         }
-        self.shards.replicas.changed.notify_one();
+        self.shards.replicas.note_changes([self.keeper.shard]);
         is_stored.await.is_ok()
     }
 
@@ -249,7 +250,7 @@ impl<'a, A: Kind> Hold<'a, A> {
 
     /// Returns what the journal has to do for a key with this record and next task, and completes the record.
     fn waking(&self, record: &mut Record, task: Option<(Millis, Task)>) -> Waking {
-        record.is_subscribed = !record.is_awake && self.shards.is_subscribed(&self.keeper.key);
+        record.is_subscribed = !record.is_awake && self.shards.has_subscribed(&self.keeper.key);
         // An actor without a state still has its subscriptions.
         let task = task.filter(|(_, task)| !(record.is_subscribed && *task == Task::Forget));
         Waking {

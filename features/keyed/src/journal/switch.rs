@@ -26,6 +26,7 @@ use crate::replica::Replica;
 use crate::service::label;
 use crate::sharding::{Directory, Inbox, Shard, shard_of};
 use crate::shards::Shards;
+use crate::subscriptions::Subscribers;
 use crate::subscriptions::is_list;
 
 /// The name of the mark. No list of subscribers has it, since theirs go on with a hexadecimal digit.
@@ -178,7 +179,7 @@ impl<A: Kind> Shards<A> {
         }
         self.switch.note();
         (0..=Shard::MAX).for_each(|shard| self.switch.compare(&mut self.replicas.get(shard)));
-        self.replicas.changed.notify_one();
+        self.replicas.note_changes(0..=Shard::MAX);
         self.replicas.journal.get_or_init(|| (store.clone(), kind.into()));
         tracing::info!(target: "mobula::keyed", kind = A::NAME, "the keys are kept in the journal");
         // The actors that run from memory start again from the journal.
@@ -237,7 +238,7 @@ impl<A: Kind> Shards<A> {
             for key in store.residents(self.activations.label()).await {
                 tokio::task::coop::consume_budget().await;
                 // A listed subscriber is started with its shard (KS-1).
-                if self.keeper_of(&key).is_none() && !self.is_subscribed(&key) && self.wake(&key) {
+                if self.keeper_of(&key).is_none() && !self.has_subscribed(&key) && self.wake(&key) {
                     woken += 1;
                     if woken % WAVE == 0 {
                         sleep(VIEW_INTERVAL).await;

@@ -12,7 +12,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::spawner::{Child, Notice, Order, Request, Spawner, Started};
+use mobula_actors::spawner::{
+    Child, Notice, Order, Request, SERVICE_TREE_PREFIX, Spawner, Started,
+};
 use mobula_actors::{Control, Exit, SpawnError};
 use mobula_node::extension::StoredRoot;
 use mobula_node::{Node, STOP_TIMEOUT};
@@ -195,13 +197,13 @@ impl Child for Ward {
 
 /// With a slash, commands would take the name of the service for the end of a path to its supervisor.
 fn name_of(service: &str) -> String {
-    format!("service:{service}")
+    format!("{SERVICE_TREE_PREFIX}{service}")
 }
 
 /// Returns the service whose tree has this name.
 #[cfg(feature = "cli")]
 pub(crate) fn service_of(tree: &str) -> Option<&str> {
-    tree.strip_prefix(&name_of(""))
+    tree.strip_prefix(SERVICE_TREE_PREFIX)
 }
 
 fn refusal(error: SuperviseError) -> ServiceError {

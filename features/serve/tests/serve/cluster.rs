@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use mobula_actors::demand::Demand;
-use mobula_actors::{CallError, Payload, Why};
+use mobula_actors::expansion::Storing;
+use mobula_actors::{Actor, CallError, Context, Fault, Payload, Reply, Why, kind, protocol};
 use mobula_node::testing::Cluster;
 use mobula_node::{Node, NodeBuilder};
 use mobula_serve::{Part, RequestOptions, Service, ServiceError, Serving, Upload};
@@ -173,4 +174,46 @@ async fn waiting_work_does_not_get_the_room_that_the_only_replica_makes() {
     }
     soon(service.stop()).await.unwrap();
     soon(rival).await.unwrap();
+}
+
+/// Otherwise the loss of the controller's node would stop all replicas.
+#[tokio::test]
+async fn a_replica_does_not_wait_for_its_checkpoints() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Count(Reply<u32>);
+    protocol!(Count = "test.tally/1");
+
+    /// It would store every change, and cannot store any.
+    struct Tally(u32);
+    kind!(Tally = "test.tally");
+
+    impl Actor for Tally {
+        type Args = ();
+        type Msg = Count;
+        const STORING: Storing = Storing::EveryChange;
+
+        async fn start((): (), _: &mut Context<Self>) -> Result<Self, Fault> {
+            Ok(Self(0))
+        }
+
+        async fn handle(&mut self, count: Count, ctx: &mut Context<Self>) -> Result<(), Fault> {
+            self.0 += 1;
+            ctx.checkpoint_now();
+            count.0.send(self.0);
+            Ok(())
+        }
+
+        fn checkpoint(&self) -> Option<Result<bytes::Bytes, Fault>> {
+            Some(Err(Fault::new("not today")))
+        }
+    }
+
+    let [near, far] = nodes(NodeBuilder::host::<Tally>).await;
+    for (name, host) in [("local", &near), ("remote", &far)] {
+        let spec = Tally::spec(()).on(host.id().unwrap());
+        let tally = Service::new(name, spec).replicas(1..=1).start(&near).await.unwrap();
+        for count in 1..=2 {
+            assert_eq!(tally.call(Count).await, Ok(count));
+        }
+    }
 }
