@@ -38,7 +38,7 @@ macro_rules! modules {
 /// Tasks and actors. Their packages are in `python/tests/requirements-quick.txt`.
 mod quick {
     modules! {
-        test_actor test_actor_states test_actors test_backend test_capacity test_cluster
+        test_actor test_actor_states test_actors test_backend test_capacity test_changes test_cluster
         test_executor test_lending test_lifetimes test_pack test_programs
         test_gpus test_keyspaces test_segments test_supervised test_tasks test_topics test_wire
     }

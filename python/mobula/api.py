@@ -7,7 +7,7 @@ from ._actors.monitors import Down, monitor
 from ._actors.presence import Attendance, Presence, PresenceChange, Present
 from ._actors.resident import exit_actor
 from ._actors.specs import ActorSpec
-from ._actors.state import stored
+from ._actors.state import read_only, stored
 from ._actors.supervisors import Supervisor, kill, lookup, supervise
 from ._actors.timers import Timer, after, every
 from ._actors.topic_requests import Missed
@@ -88,6 +88,7 @@ __all__ = [
     "lookup",
     "monitor",
     "put",
+    "read_only",
     "reservations",
     "reserve",
     "shutdown",

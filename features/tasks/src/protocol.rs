@@ -9,6 +9,7 @@ use mobula_actors::carrier::{BoxFuture, Monitor};
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::{ActorRef, CallError, DEADLINE_MAX, Exit, Fault, Reply, Why, protocol, wire};
 use mobula_environments::{DriverRequest, Environment};
+use mobula_node::topics::internals::Publication;
 use mobula_resources::store::{ObjectError, Secret};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -131,6 +132,9 @@ pub(crate) struct Change {
     /// The time without a further call after which the key is deleted.
     #[serde(skip)]
     pub(crate) expiry: Option<Duration>,
+    /// What the call has published.
+    #[serde(skip)]
+    pub(crate) publications: Vec<Publication>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -106,6 +106,9 @@ def construct(source: str, name: str) -> Any:
         spec = _load(source, name)
     # A deploy may have given it its first cores, which it lends out while it waits.
     required("actor").session.has_cores |= spec._options.cpus > 0
+    # It may also have changed how often the state is stored.
+    if required("actor").keeps_state:
+        required("actor").keeps_state = spec._how_state_is_kept() or True
     # Some built-in classes have no signature.
     with suppress(TypeError, ValueError):
         bound = signature_of(spec._code.target).bind(*spec._args, **spec._kwargs)
@@ -282,7 +285,8 @@ def _compare(name: str, running: object, terms: dict[str, Any], free: tuple[str,
         source, _, defined = known["file"].rpartition(":")
         known["file"] = f"{_own_source(source, defined)}:{defined}"
     changed = [term for term, value in terms.items() if known and known.get(term) != value]
-    fixed = ", ".join(f"`{term}`" for term in changed if term not in free)
+    # An actor can change between periodic checkpoints and storing every change. `stored` covers the rest.
+    fixed = ", ".join(f"`{term}`" for term in changed if term not in (*free, "checkpoint"))
     if known is None or fixed:
         how = f"with another value of {fixed}" if fixed else "without having been declared"
         remedy = f"`mobula.kill(mobula.lookup({name!r}))` ends it and its state, and this node starts it anew"

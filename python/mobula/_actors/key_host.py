@@ -6,6 +6,8 @@ import asyncio
 import threading
 import zlib
 from collections import OrderedDict
+from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from .._runtime import pickling
@@ -27,6 +29,11 @@ class Constructed(NamedTuple):
     names: list[str]
     #: The module that has first written the state of its key.
     origin: str
+    #: While nothing is stored of its key, the state with which each instance for that key begins.
+    first_state: bytes | None = None
+
+    def pickled(self) -> bytes:
+        return b"".join(state.save(self.instance, self.names, (), {"module": self.origin}))
 
 
 class Answer:
@@ -55,26 +62,31 @@ class KeyHost:
         A call without a method only shows the state.
         """
         # Callers of release 0.6.0 leave out the last option unless it is true.
-        _, name, constructor_args, expiry_ms, origin, *once = target
+        _, name, constructor_args, expiry_ms, origin, *last = target
+        is_once = last == [True]
+        is_periodic = last == [None]
+        construct = partial(_construct, cls, constructor_args, saved, origin)
         if name is None:
-            return state.shown(_construct(cls, constructor_args, saved, origin).instance) if saved else None
-        constructed = self._take(key, saved, cls) or _construct(cls, constructor_args, saved, origin)
+            return state.shown(construct().instance) if saved else None
+        constructed = self._take(key, saved, cls) or construct()
         method = getattr(constructed.instance, name)
+        is_stored = is_once or state.is_stored(method)
+        first_state = None if saved or is_stored else constructed.first_state or constructed.pickled()
         try:
-            result = method(*args, **kwargs)
-            if asyncio.iscoroutine(result):
-                result = asyncio.run(result)
+            result = _run(number, partial(method, *args, **kwargs))
         except ActorExit:
             self.session.writer.send(frame(Request.KEY_STATE, number, argument=1))
             return None
-        if any(once):
+        if is_once:
             result = _as_answer(result, f"the result of {cls.__name__}.{name}")
-        notes = {"module": constructed.origin}
-        saved = b"".join(state.save(constructed.instance, constructed.names, (), notes))
-        how_to_keep = expiry_ms << 1 | state.is_stored(method)
-        self.session.writer.send(frame(Request.KEY_STATE, number, [saved], how_to_keep))
+        present = saved if saved and state.is_read_only(method) else constructed.pickled()
+        # A key that has only been read leaves nothing behind, unless its constructor makes up an id or so.
+        if present == first_state and present == (constructed.first_state or construct().pickled()):
+            present, constructed = b"", constructed._replace(first_state=first_state)
+        waits = is_stored or (present != saved and not is_periodic)
+        self.session.writer.send(frame(Request.KEY_STATE, number, [present], expiry_ms << 1 | waits))
         with self.lock:
-            self.instances[key] = saved, constructed
+            self.instances[key] = present, constructed
             if len(self.instances) > INSTANCES_MAX:
                 self.instances.popitem(last=False)
         return result
@@ -86,6 +98,19 @@ class KeyHost:
         if constructed is None or known != saved or script_classes.foreign:
             return None
         return constructed if type(constructed.instance) is cls else None
+
+
+def _run(number: int, method: Callable[[], Any]) -> Any:
+    """Runs a call, whose publications wait for the state that it leaves."""
+    call = [number]
+    token = state.key_call.set(call)
+    try:
+        result = method()
+        return asyncio.run(result) if asyncio.iscoroutine(result) else result
+    finally:
+        # A thread that the method has started may still have this context.
+        call.clear()
+        state.key_call.reset(token)
 
 
 def _load_answer(compressed: bytes) -> Any:

@@ -46,6 +46,7 @@ class Keys:
     #: Whether it is for a class of a script that states no keyspace. It is not pickled.
     needs_private_node = False
     has_journal = False
+    is_periodic = False
 
     def __init__(self, code: ActorCode, options: Options) -> None:
         defaults = Options()._asdict()
@@ -57,6 +58,7 @@ class Keys:
             raise ValueError(f"keyed actors cannot have the option `{refused[0]}`: {why}")
         self.code, self.options = code, Options(retries=options.retries, env=options.env)
         self.has_journal = options.journal
+        self.is_periodic = options.checkpoint
         stated_name = options.keyspace or options.name
         self.name: str = stated_name or code.target.__qualname__
         if not stated_name:
@@ -133,7 +135,9 @@ class Keys:
         if self.has_journal or once:
             address += "\0" + json.dumps({"journal": self.name if self.has_journal else None, "once": once})
         stored_key = store(session, ([address.encode()], ()))
-        options = *(self.expiry_ms or (0,)), self.origin, bool(once)
+        # None stands for periodic checkpoints, since a host of release 0.6.0 takes no further option.
+        is_once = True if once else None if self.is_periodic else False
+        options = *(self.expiry_ms or (0,)), self.origin, is_once
         target = digest, method, (key,) if self.takes_key else (), *options
         router = self._router(session, submitter)
         handle = submitter.submit(router, Mode.KEYED, target, args, kwargs, code, stored_key)

@@ -1,4 +1,4 @@
-"""The actor that lives in a worker: its instance, and when its state is sent to the node."""
+"""The actor that lives in a worker: its instance, and the calls that run on it."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ import os
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from time import monotonic, thread_time
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn
 
 from .._runtime.clock import Clock
 from .._runtime.errors import ActorExit, MobulaError
-from .._runtime.frames import Buffer, Request, frame
+from .._runtime.frames import Buffer, Request
 from .._runtime.notes import warn
 from .._runtime.session import Handle, Session
 from . import state
+from .checkpoints import Checkpoints
 from .handles import ActorHandle, Description
 from .lending import Lender
 
@@ -24,11 +24,8 @@ if TYPE_CHECKING:
     from .timers import Timer
     from .topics import Subscription
 
-# A state is saved after this many calls or this time after a call, as that of an actor in Rust is.
-CHECKPOINT_CALLS = 1000
-CHECKPOINT_INTERVAL_S = 10.0
-# Between two checkpoints, the actor works for at least this many times as long as saving takes.
-WORK_PER_SAVE = 20
+#: With True, the actor stores every change if its class has a stored method.
+KeepsState = bool | Literal["periodically"]
 
 
 class Construction(NamedTuple):
@@ -38,7 +35,7 @@ class Construction(NamedTuple):
     key: bytes
     concurrency: int
     is_async: bool
-    keeps_state: bool
+    keeps_state: KeepsState
     can_restart: bool
     variables: Mapping[str, str]
     # The detached actors of earlier releases lack these.
@@ -78,9 +75,7 @@ class Resident:
         self.later_timers: dict[Timer, str] = {}
         #: Its subscriptions by the names of their topics.
         self.subscriptions: dict[str, Subscription] = {}
-        self.unsaved_calls = 0
-        self.is_save_due = False
-        self.next_save = 0.0
+        self.checkpoints = Checkpoints(self)
         os.environ.update(construction.variables)
         Resident.current = self
 
@@ -104,20 +99,25 @@ class Resident:
                 logging.getLogger("mobula.actors").exception("an actor could not be constructed again")
             raise
         self.instance = instance
+        self.checkpoints.stores_every_change = self.keeps_state is True and state.has_stored_methods(
+            type(instance)
+        )
         # By this first checkpoint, a later run knows that the constructor has once succeeded.
         if self.can_restart and not self.is_restarted:
-            self.save(number)
+            self.checkpoints.save(number)
         self.clock.start()
 
     def call(self, number: int, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Runs something that can change the state."""
         result = None
+        self.checkpoints.begin_call(function)
         try:
             result = function(*args, **kwargs)
             return self._finish(number, function, result) if type(result) is CoroutineType else result
         finally:
+            # An exception is an answer too, and may follow a change.
             if type(result) is not CoroutineType:
-                self._ended(number, function)
+                self.checkpoints.end_call(number, function)
 
     def handle(self) -> ActorHandle:
         """Returns a handle of this actor, which does not keep it alive."""
@@ -131,24 +131,14 @@ class Resident:
 
     def tell(self, name: str, function: Callable[[], Any], target: Callable[..., Any]) -> None:
         """Queues a function of a timer, a monitor or a topic, which calls the user's `target`."""
-        if state.is_stored(target):
-            function = partial(function)
-            state.mark_stored(function)
-        self.deliver(name, partial(self.call, 0, function) if self.keeps_state else function, False)
+        if self.keeps_state:
+            function = partial(self.call, 0, state.with_marks_of(target, function))
+        self.deliver(name, function, False)
 
-    def save(self, number: int = 0) -> None:
-        """Sends the state. The answer of the call with this number waits until it is stored."""
-        began = thread_time()
+    def pickled(self) -> list[Buffer]:
+        """Returns the state, which is empty for an actor that keeps none."""
         checksums = self.arguments.checksums if self.arguments else None
-        parts = state.save(self.instance, self.constructed, self.given, checksums) if self.keeps_state else []
-        self.session.writer.send(frame(Request.STATE, number, parts))
-        self.unsaved_calls = 0
-        # By the clock, one stall of the process would put off saving for many times its length.
-        self.next_save = monotonic() + WORK_PER_SAVE * (thread_time() - began)
-
-    def save_if_changed(self) -> None:
-        if self.unsaved_calls:
-            self.save()
+        return state.save(self.instance, self.constructed, self.given, checksums) if self.keeps_state else []
 
     def report_dropped_timers(self) -> None:
         """Warns of the timers that a move ends, and that the constructor of the next run does not set."""
@@ -162,28 +152,7 @@ class Resident:
         try:
             return await running
         finally:
-            self._ended(number, function)
-
-    def _ended(self, number: int, function: Any) -> None:
-        """An exception is an answer too, and may follow a change."""
-        self._changed()
-        if state.is_stored(function):
-            self.save(number)
-
-    def _changed(self) -> None:
-        self.unsaved_calls += 1
-        if self.unsaved_calls % CHECKPOINT_CALLS == 0 and monotonic() >= self.next_save:
-            self._save_soon()
-        elif not self.is_save_due:
-            self.is_save_due = True
-            self.clock.at(max(monotonic() + CHECKPOINT_INTERVAL_S, self.next_save), self._on_time)
-
-    def _on_time(self) -> None:
-        self.is_save_due = False
-        self._save_soon()
-
-    def _save_soon(self) -> None:
-        self.deliver(f"the checkpoint of {type(self.instance).__name__}", self.save_if_changed, True)
+            self.checkpoints.end_call(number, function)
 
 
 def current() -> Resident | None:

@@ -13,8 +13,8 @@ from .._runtime.session import Handle, Session
 from .._runtime.signatures import parameters_of_method
 from .._runtime.submit import Code, Submitter
 from .handles import Description, is_generator
-from .resident import Construction
-from .state import is_stored
+from .resident import Construction, KeepsState
+from .state import has_stored_methods
 
 
 class ActorCode(Code):
@@ -28,7 +28,7 @@ class ActorCode(Code):
         self.generators = {name: is_generator(method) for name, method in methods.items()}
         self.parameters = {name: parameters_of_method(target, name) for name in methods}
         self.is_async = any(_is_async(method) for method in methods.values())
-        self.has_stored_methods = any(is_stored(method) for method in methods.values())
+        self.has_stored_methods = has_stored_methods(target)
 
 
 class ActorSpec:
@@ -56,6 +56,9 @@ class ActorSpec:
     def __repr__(self) -> str:
         return f"ActorSpec({self._code.name})"
 
+    def _how_state_is_kept(self) -> KeepsState:
+        return "periodically" if self._options.checkpoint else self._keeps_state
+
     def _describe(self, address: bytes | None) -> Description:
         code, options = self._code, self._options
         return Description(
@@ -75,7 +78,13 @@ class ActorSpec:
         role = "concurrent_actor" if actor.is_concurrent else "actor"
         submitter = Submitter(Request.SPAWN, actor.name, self._options, role)
         code, digest = self._code.store(session)
-        facts = actor.concurrency, self._code.is_async, self._keeps_state, can_restart, self._variables
+        facts = (
+            actor.concurrency,
+            self._code.is_async,
+            self._how_state_is_kept(),
+            can_restart,
+            self._variables,
+        )
         target = Construction(digest, actor.key, *facts, self._options.cpus > 0, actor)
         return [submitter.plan(session), *submitter.store_constructor(code, target, self._args, self._kwargs)]
 

@@ -13,7 +13,7 @@ import inspect
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
-from functools import lru_cache
+from functools import lru_cache, partial
 from struct import pack, unpack_from
 from typing import Any, TypeVar
 
@@ -26,7 +26,11 @@ from . import script_classes
 Method = TypeVar("Method", bound=Callable[..., Any])
 
 MARK = b"\0mobula arguments"
+# The attributes by which methods are marked.
+STORED, READ_ONLY = "__mobula_stored__", "__mobula_read_only__"
 
+#: While a call of a key runs, this has the number of that call.
+key_call: ContextVar[list[int]] = ContextVar("key_call")
 _restoring: ContextVar[Any] = ContextVar("restoring")
 
 
@@ -41,8 +45,9 @@ def stored(method: Method) -> Method:
             def add(self, n):
                 self.count += n
 
-    What a caller has seen answered then survives any crash. It implies `checkpoint=True`. The call raises
-    `SerializationError` if the state cannot be pickled.
+    What a caller has seen answered then survives any crash. The actor also stores what its other methods
+    change, unless it has `checkpoint=True`. A call raises `SerializationError` if the state cannot be
+    pickled.
     """
     if (
         not inspect.isfunction(method)
@@ -50,16 +55,48 @@ def stored(method: Method) -> Method:
         or inspect.isasyncgenfunction(method)
     ):
         raise TypeError(f"`mobula.stored` takes a method that is no generator, not {method!r}")
-    mark_stored(method)
+    return _marked(method, STORED)
+
+
+def read_only(method: Method) -> Method:
+    """Declares that a method of an actor does not change the state.
+
+        @mobula.read_only
+        def price(self, item):
+            return self.prices[item]
+
+    An actor that stores every change pickles its state after each other call, to find out whether it has
+    changed. This saves that time. Raises `TypeError` for anything but a function, and for a stored method.
+    """
+    if not inspect.isfunction(method):
+        raise TypeError(f"`mobula.read_only` takes a method, not {method!r}")
+    return _marked(method, READ_ONLY)
+
+
+def _marked(method: Method, mark: str) -> Method:
+    vars(method)[mark] = True
+    if is_stored(method) and is_read_only(method):
+        raise TypeError(f"`{method.__name__}` cannot be both `mobula.stored` and `mobula.read_only`")
     return method
 
 
-def mark_stored(function: Callable[..., object]) -> None:
-    vars(function)["__mobula_stored__"] = True
+def with_marks_of(method: object, function: Callable[..., Any]) -> Callable[..., Any]:
+    """Returns a function that calls `function`, and is stored or read-only if `method` is."""
+    marked = partial(function)
+    vars(marked).update({STORED: is_stored(method), READ_ONLY: is_read_only(method)})
+    return marked
 
 
 def is_stored(method: object) -> bool:
-    return getattr(method, "__mobula_stored__", False) is True
+    return getattr(method, STORED, False) is True
+
+
+def is_read_only(method: object) -> bool:
+    return getattr(method, READ_ONLY, False) is True
+
+
+def has_stored_methods(cls: type) -> bool:
+    return any(is_stored(method) for _, method in inspect.getmembers(cls, callable))
 
 
 def names(instance: Any) -> list[str]:

@@ -17,6 +17,7 @@ from .._runtime.waiting import BLOCKED_AFTER_S, settled
 from . import rust
 
 PUBLISH, FLUSH, STREAM, SUBSCRIBE, UNSUBSCRIBE, NEXT, ADVANCE, PRESENCE, JOIN, SET, LIST, WATCH = range(12)
+PUBLISH_LATER = 12
 
 T = TypeVar("T")
 
@@ -31,12 +32,17 @@ class Missed(NamedTuple):
 
 
 def ask(
-    operation: int, text: str = "", value: bytes = b"", number: int = 0, opened: Handle | None = None
+    operation: int,
+    text: str = "",
+    value: bytes = b"",
+    number: int = 0,
+    opened: Handle | None = None,
+    call: int = 0,
 ) -> Handle:
     """Sends a request. What it opens stays open for as long as the result is kept."""
     session, name = current() if opened is None else opened.session, text.encode()
     request = session.expect(Handle(session))
-    inputs = len(name), number, 0 if opened is None else opened.number
+    inputs = len(name), number, call if opened is None else opened.number
     session.writer.send_awaited(frame(Request.TOPIC, request.number, [name + value], operation, inputs))
     return request
 

@@ -13,9 +13,9 @@ from typing import Any, Literal
 
 from .._runtime.session import Handle
 from .._runtime.waiting import settled
+from . import resident, state
 from . import topic_requests as requests
 from .presence import Presence
-from .resident import required
 from .topic_requests import Missed, Reader, ask, done, encode
 
 NAME_BYTES_MAX = 240
@@ -50,17 +50,20 @@ class Topic:
             raise ValueError(f"the name of a topic needs 1 to {NAME_BYTES_MAX} bytes, unlike {name!r}")
         self.name = name
 
-    def publish(self, message: Any, *, timeout: float = 5.0) -> None:
+    def publish(self, message: Any, *, timeout: float = 5.0, at_once: bool = False) -> None:
         """Queues a message for all subscribers, and waits while they are too far behind.
+
+        In an actor that stores its changes, the message leaves once those of the present call are stored.
+        With `at_once` it does not wait, as suits the progress of a long method.
 
         Raises `TopicError` if the time is up or the message is too large, and `SerializationError` if it is
         no plain data. Nobody gets it then.
         """
-        done(self._publish(message, timeout))
+        done(self._publish(message, timeout, at_once))
 
-    async def publish_async(self, message: Any, *, timeout: float = 5.0) -> None:
+    async def publish_async(self, message: Any, *, timeout: float = 5.0, at_once: bool = False) -> None:
         """Like `publish`, without blocking the event loop. Cancelling it does not stop the message."""
-        done(await settled(self._publish(message, timeout)))
+        done(await settled(self._publish(message, timeout, at_once)))
 
     def flush(self) -> None:
         """Waits up to 5 s until all nodes with subscribers have what this node has published so far."""
@@ -106,10 +109,19 @@ class Topic:
     def __repr__(self) -> str:
         return f"Topic({self.name!r})"
 
-    def _publish(self, message: Any, timeout: float) -> Handle:
+    def _publish(self, message: Any, timeout: float, at_once: bool) -> Handle:
         if not isinstance(timeout, (int, float)) or not isfinite(timeout) or timeout < 0:
             raise ValueError(f"a timeout is a number of seconds that is not negative, not {timeout!r}")
-        return ask(requests.PUBLISH, self.name, encode(message), int(min(timeout, TIMEOUT_MAX_S) * 1000))
+        publication = self.name, encode(message), int(min(timeout, TIMEOUT_MAX_S) * 1000)
+        if at_once:
+            return ask(requests.PUBLISH, *publication)
+        for call in state.key_call.get(()):
+            return ask(requests.PUBLISH_LATER, *publication, call=call)
+        if (actor := resident.current()) is None or not actor.checkpoints.is_pending():
+            return ask(requests.PUBLISH, *publication)
+        request = ask(requests.PUBLISH_LATER, *publication)
+        actor.checkpoints.note_publication(request)
+        return request
 
 
 class Subscription:
@@ -123,7 +135,7 @@ class Subscription:
         on_missed: Callable[[Missed], Any] | None,
         is_active: bool = True,
     ) -> None:
-        self._resident = required("topic(...).subscribe")
+        self._resident = resident.required("topic(...).subscribe")
         self._topic, self._callback, self._slow, self._on_missed = topic, callback, slow, on_missed
         self._items: deque[tuple[Any, Any] | Missed] = deque()
         if is_active:
@@ -198,7 +210,7 @@ class Subscription:
 def _restore(
     topic: Topic, callback: Any, slow: Slow, on_missed: Any, is_active: bool, is_cancelled: bool
 ) -> Subscription:
-    present = required("topic(...).subscribe").subscriptions.get(topic.name)
+    present = resident.required("topic(...).subscribe").subscriptions.get(topic.name)
     if is_cancelled and present is not None:
         present.cancel()
     return Subscription(topic, callback, slow, on_missed, is_active)

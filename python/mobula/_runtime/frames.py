@@ -55,6 +55,7 @@ class Notice:
     """The kinds of frames from the node."""
 
     VALUE, READY, ERROR, RAISED, OUTPUT, SETUP, RUN, CANCEL, RECALL, ASK, RESUME, LEAVE = range(12)
+    STORED, NOT_STORED = range(12, 14)
 
 
 class Mode:

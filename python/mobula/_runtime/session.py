@@ -147,6 +147,9 @@ class Session:
     def end_wait(self) -> None:
         """Like the end of `waiting`."""
 
+    def fail_run(self, number: int) -> None:
+        """Has the actor of this process restarted, once the call with this number has been answered."""
+
     def retire(self) -> None:
         """Makes the present task the last one of its worker. This does nothing outside a task."""
 

@@ -37,6 +37,8 @@ class Calls:
         self.functions: dict[bytes, Any] = {}
         self.generation = sources.modules.generation
         self.streams: dict[bytes, Any] = {}
+        #: The method that has opened each stream.
+        self.generators: dict[bytes, Any] = {}
         self.resident: Resident | None = None
         #: The state of the actor's previous run.
         self.saved: Buffer | None = None
@@ -85,13 +87,15 @@ class Calls:
         if mode == Mode.FROM_RUST:
             return target(number, resident)
         if mode == Mode.STATE:
-            return partial(state.shown, resident.instance)
-        if mode == Mode.METHOD:
+            method: Any = state.read_only(lambda: state.shown(resident.instance))
+        elif mode == Mode.METHOD:
             method = getattr(resident.instance, target)
         elif mode == Mode.OPEN_STREAM:
-            method = partial(self._open, getattr(resident.instance, target))
+            generator = getattr(resident.instance, target)
+            method = state.with_marks_of(generator, partial(self._open, generator))
         else:
-            method = self._next if mode == Mode.NEXT_ITEM else self._close
+            step = self._next if mode == Mode.NEXT_ITEM else self._close
+            return partial(self._continue, number, resident, step) if resident.keeps_state else step
         return partial(resident.call, number, method) if resident.keeps_state else method
 
     def _constructor(self, number: int, construction: Construction, values: list[Value]) -> Any:
@@ -125,7 +129,12 @@ class Calls:
     def _open(self, method: Any, /, *args: Any, **kwargs: Any) -> bytes:
         key = os.urandom(8)
         self.streams[key] = method(*args, **kwargs)
+        self.generators[key] = method
         return key
+
+    def _continue(self, number: int, resident: Resident, step: Callable[[bytes], Any], key: bytes) -> Any:
+        """Takes a step of a stream, which is read-only if its generator is."""
+        return resident.call(number, state.with_marks_of(self.generators.get(key), step), key)
 
     def _next(self, key: bytes) -> Any:
         if key not in self.streams:
@@ -138,6 +147,7 @@ class Calls:
 
     def _close(self, key: bytes) -> None:
         self.streams.pop(key, None)
+        self.generators.pop(key, None)
 
 
 def _arguments(values: list[Value]) -> tuple[Any, dict[str, Any]]:

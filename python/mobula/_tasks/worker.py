@@ -98,6 +98,10 @@ class Worker(Session):
                 self.enable_channels()
         elif kind == Notice.RESUME:
             self.calls.saved = values[0][0]
+        elif kind == Notice.STORED and self.calls.resident is not None:
+            self.calls.resident.checkpoints.stored = number
+        elif kind == Notice.NOT_STORED and self.calls.resident is not None:
+            self.calls.resident.checkpoints.refused = number
         elif kind == Notice.LEAVE:
             self._stop_taking_calls()
             self.backlog.add(LEAVE, None)
@@ -119,6 +123,15 @@ class Worker(Session):
         if self.calls.resident is None and self.calls.keys is None and not self.backlog.is_closed:
             self._stop_taking_calls()
             self.writer.send(frame(Request.LEFT, 0))
+
+    def fail_run(self, number: int) -> None:
+        if self.backlog.is_closed:
+            return
+        self._stop_taking_calls()
+        for other, future in list(self.futures.items()):
+            if other != number:
+                future.cancel()
+        self.writer.send(frame(Request.LEFT, 0))
 
     def close(self, why: str) -> None:
         self.backlog.clear()
@@ -193,7 +206,7 @@ class Worker(Session):
         resident = self.calls.resident
         self._await_futures()
         if resident is not None and resident.keeps_state and resident.instance is not None:
-            self._run_own(next(self.backlog.own_numbers), "the last checkpoint", resident.save)
+            self._run_own(next(self.backlog.own_numbers), "the last checkpoint", resident.checkpoints.save)
             self._await_futures()
         if resident is not None:
             resident.report_dropped_timers()

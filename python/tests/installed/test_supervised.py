@@ -88,7 +88,6 @@ class State(WithNode):
         get(ledger.book.remote("kept"))
         with self.assertRaisesRegex(mobula.SerializationError, "the state of Ledger → guard"):
             get(ledger.lock.remote())
-        crash(ledger)
         with self.assertRaisesRegex(mobula.SerializationError, "would not survive a restart"):
             get(ledger.keep.remote(refs=[mobula.put(1)]))
         self.assertEqual(get(ledger.note.remote("new")), ["kept", "new"])

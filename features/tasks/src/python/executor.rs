@@ -13,6 +13,7 @@ use metrics::counter;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{Exit, Fault};
 use mobula_environments::Work;
+use mobula_node::topics::internals::Publication;
 use mobula_resources::store::Store;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
@@ -30,7 +31,7 @@ use crate::limits::{CANCEL_GRACE, RECALL_AFTER};
 use crate::line::BrokenLines;
 use crate::owner::caller::Farewell;
 use crate::owner::handle::Handle;
-use crate::protocol::{Assignment, AttemptId, CancelMode, Report, WAS_KILLED};
+use crate::protocol::{Assignment, AttemptId, CancelMode, Change, Report, WAS_KILLED};
 use crate::timeline::Lane;
 use crate::value::Value;
 
@@ -57,7 +58,7 @@ pub(crate) struct Python {
     /// Whether the actor is yet to send the state with which it moves.
     is_leaving: bool,
     is_interrupted: bool,
-    /// Whether the process has said that it runs no further task.
+    /// Whether the process has said that it runs no further task, or cannot store the state of its actor.
     is_retired: bool,
 }
 
@@ -134,6 +135,10 @@ impl Python {
     ) -> Exit {
         self.checkpoints = Some(checkpoints);
         let Err(death) = self.run().await else {
+            if self.is_retired {
+                self.record_failure("could not pickle its state");
+                return Exit::Failed(Fault::new("a change could not be stored"));
+            }
             self.worker.outbox.farewell.get_or_init(|| Farewell::Orderly);
             return Exit::Drained;
         };
@@ -171,7 +176,9 @@ impl Python {
                     return Err(Death::OutOfMemory(why));
                 }
                 Some(event) = self.worker.events.recv() => self.observe(event).await?,
-                _ = OptionFuture::from(self.checkpoints.as_mut().map(Checkpoints::advance)), if is_storing => {}
+                Some((notice, number)) = OptionFuture::from(self.checkpoints.as_mut().map(Checkpoints::advance)), if is_storing => {
+                    self.worker.outbox.send(notice, number, []);
+                }
                 Some((id, inputs)) = self.loading.next() => self.send(id, inputs),
                 Some(order) = self.grant.orders.recv() => self.obey(order)?,
                 else => return Err(Death::Dismissed("ended with its node")),
@@ -288,19 +295,11 @@ impl Python {
             }
             Event::Waiting(_) => {}
             Event::Working => self.grant.reclaim_cores(),
-            Event::State(id, state) => {
-                let Some(checkpoints) = &mut self.checkpoints else { return Ok(()) };
-                let saved = state.map(|state| State::Saved(checkpoints.save(state)));
-                match (id, saved) {
-                    (Some(id), saved) => self.note_state(id, saved),
-                    (None, Err(error)) => {
-                        self.record_failure(&format!("could not store its state: {error}"))
-                    }
-                    (None, Ok(_)) => {}
-                }
-            }
+            Event::State(state, id, publications) => self.save(state, id, publications),
             Event::KeyState(id, change) => self.note_state(id, change.map(State::OfKey)),
-            Event::Left if self.runs_tasks() => (self.is_closed, self.is_retired) = (true, true),
+            Event::Left if self.runs_tasks() || !self.is_leaving => {
+                (self.is_closed, self.is_retired) = (true, true)
+            }
             Event::Left => self.is_leaving = false,
             Event::Dismissed(why) => return Err(Death::Dismissed(why)),
             Event::Ended(_) if self.is_interrupted => {
@@ -332,7 +331,8 @@ impl Python {
         self.show_running();
     }
 
-    fn answer(&mut self, Attempt { reply, state, .. }: Attempt, report: Report) {
+    fn answer(&mut self, Attempt { id, reply, state, .. }: Attempt, report: Report) {
+        let publications = self.worker.outbox.take_publications(id);
         match (state.map(|state| *state), &mut self.checkpoints, report) {
             (Some(Err(error)), ..) => reply.send(Report::failed(error)),
             (Some(Ok(State::Saved(number))), Some(checkpoints), report) => {
@@ -341,9 +341,30 @@ impl Python {
             (Some(Ok(State::OfKey(change))), _, Report::Finished(finished))
                 if finished.result.is_ok() =>
             {
-                reply.send(Report::Changed(Box::new(change), finished));
+                reply.send(Report::Changed(Box::new(Change { publications, ..change }), finished));
             }
             (.., report) => reply.send(report),
+        }
+    }
+
+    /// Stores the state of an actor, if it has changed. The attempt and the publications wait for its newest state.
+    fn save(
+        &mut self,
+        state: Option<Result<Value, TaskError>>,
+        id: Option<AttemptId>,
+        publications: Vec<Publication>,
+    ) {
+        if let (None, Some(Err(error))) = (id, &state) {
+            self.record_failure(&format!("could not store its state: {error}"));
+        }
+        let Some(checkpoints) = &mut self.checkpoints else { return };
+        if let Some(state) = state {
+            checkpoints.save(state);
+        }
+        checkpoints.publish_when_stored(publications);
+        let newest = checkpoints.newest();
+        if let Some(id) = id {
+            self.note_state(id, Ok(State::Saved(newest)));
         }
     }
 

@@ -140,6 +140,10 @@ pub(crate) enum Notice {
     Resume,
     /// Asks an actor to return the calls that have not started, and to send its state after the others.
     Leave,
+    /// The id is the number of the state of an actor that has been stored.
+    Stored,
+    /// The same for one that could not be stored.
+    NotStored,
 }
 
 #[derive(Debug)]

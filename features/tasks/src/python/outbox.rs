@@ -8,7 +8,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::{BufMut, Bytes};
 use foldhash::fast::RandomState;
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::yield_turn;
+use mobula_actors::{PendingChange, yield_turn};
+use mobula_node::topics::TopicError;
+use mobula_node::topics::internals::Publication;
 use mobula_resources::store::{ObjectError, SMALL_BYTES_MAX, Secret, SharedBlock, Store};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -19,6 +21,7 @@ use crate::error::TaskError;
 use crate::owner::Owner;
 use crate::owner::caller::Farewell;
 use crate::owner::handle::Handle;
+use crate::protocol::AttemptId;
 use crate::value::{Token, Value};
 
 /// Ids from here on are chosen by the node, those below by the process.
@@ -34,6 +37,8 @@ pub(crate) struct Outbox {
     pub(crate) creator: OnceLock<(NodeId, Secret)>,
     /// Stays empty if the process dies.
     pub(crate) farewell: Arc<OnceLock<Farewell>>,
+    /// What an actor has published before its change is stored. That of a key has the attempt of its call.
+    publications: Mutex<Vec<(AttemptId, Publication)>>,
     next_id: AtomicU64,
     unsent: Mutex<Vec<u8>>,
     filled: Notify,
@@ -53,6 +58,26 @@ pub(crate) struct Loaded {
 pub(crate) struct Loan(Option<SharedBlock>);
 
 impl Outbox {
+    /// Keeps a message until the state of its actor arrives. `call` is 0 unless that is a key.
+    pub(crate) fn hold_publication(
+        &self,
+        call: AttemptId,
+        publication: Publication,
+    ) -> Result<(), TopicError> {
+        let mut publications = self.publications.lock();
+        if publications.len() >= PendingChange::WAITING_MAX {
+            return Err(TopicError::Full(None));
+        }
+        publications.push((call, publication));
+        Ok(())
+    }
+
+    pub(crate) fn take_publications(&self, call: AttemptId) -> Vec<Publication> {
+        let mut publications = self.publications.lock();
+        let taken = publications.extract_if(.., |(by, _)| *by == call);
+        taken.map(|(_, publication)| publication).collect()
+    }
+
     pub(crate) fn new(owner: Arc<Owner>) -> Arc<Self> {
         Arc::new(Self {
             owner,
@@ -61,6 +86,7 @@ impl Outbox {
             actor: OnceLock::new(),
             creator: OnceLock::new(),
             farewell: Arc::default(),
+            publications: Mutex::default(),
             next_id: AtomicU64::new(FIRST_NODE_ID),
             unsent: Mutex::default(),
             filled: Notify::new(),

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use mobula_actors::id::ActorId;
 use mobula_actors::{ActorRef, SpawnBoxed};
 use mobula_environments::{Worker as Process, WorkerHandle};
+use mobula_node::topics::internals::Publication;
 use tokio::net::unix::pipe;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -59,8 +60,8 @@ pub(crate) enum Event {
     Waiting(AttemptId),
     /// The actor no longer waits.
     Working,
-    /// The state of the actor, and the attempt that waits until it is stored.
-    State(Option<AttemptId>, Result<Value, TaskError>),
+    /// The state of the actor, unless that is unchanged, and the attempt and the messages that wait until it is stored.
+    State(Option<Result<Value, TaskError>>, Option<AttemptId>, Vec<Publication>),
     KeyState(AttemptId, Result<Change, TaskError>),
     Left,
     /// The process has ended; the text continues a sentence about it.
@@ -237,12 +238,20 @@ impl Connection {
             Kind::Waiting if frame.argument == 1 => self.report(Event::Working),
             Kind::Waiting => self.report(Event::Waiting(id)),
             Kind::State => {
-                self.report(Event::State((id != 0).then_some(id), frame.data.map(Value::from)))
+                let state = (frame.argument == 0).then(|| frame.data.map(Value::from));
+                // The next call may publish before the executor gets to this event.
+                let publications = self.client.outbox.take_publications(0);
+                self.report(Event::State(state, (id != 0).then_some(id), publications));
             }
             Kind::KeyState => {
                 let (expiry_ms, is_stored) = (frame.argument >> 1, frame.argument & 1 == 1);
                 let expiry = (expiry_ms > 0).then(|| Duration::from_millis(expiry_ms));
-                let change = |data: Data| Change { state: data.into(), is_stored, expiry };
+                let change = |data: Data| Change {
+                    state: data.into(),
+                    is_stored,
+                    expiry,
+                    publications: Vec::new(),
+                };
                 self.report(Event::KeyState(id, frame.data.map(change)));
             }
             Kind::Left => self.report(Event::Left),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mobula_actors::Reply;
 use mobula_actors::wire::why_unreadable;
+use mobula_node::topics::internals::Publication;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
@@ -18,6 +19,7 @@ use crate::error::TaskError;
 use crate::limits::STATE_INLINE_BYTES_MAX;
 use crate::owner::Owner;
 use crate::protocol::Report;
+use crate::python::frames::Notice;
 use crate::value::{Data, Value};
 
 /// The pause before a checkpoint is sent again. It is lost while a tree is being taken over.
@@ -28,11 +30,13 @@ pub(super) type Keep = Box<dyn Fn(u64, Bytes, Box<dyn FnOnce() + Send>) + Send +
 
 /// The states of a run are numbered from 1. Of the states that wait, only the newest is stored.
 pub(crate) struct Checkpoints {
-    newest: watch::Sender<(u64, Value)>,
+    newest: watch::Sender<(u64, Result<Value, TaskError>)>,
     outcomes: mpsc::UnboundedReceiver<(u64, Result<(), TaskError>)>,
     /// The last state that was stored or refused.
     settled: (u64, Result<(), TaskError>),
     held: VecDeque<(u64, Reply<Report>, Report)>,
+    /// They outlast a state that is refused, since nobody could be told.
+    publications: VecDeque<(u64, Publication)>,
     _writer: Background,
 }
 
@@ -72,18 +76,29 @@ impl Checkpoints {
                     (Some(Data::Object(file.object.clone()).into()), Some(file))
                 }
             };
-        let (newest, states) = watch::channel((0, Value::inline("")));
+        let (newest, states) = watch::channel((0, Ok(Value::inline(""))));
         let (report, outcomes) = mpsc::unbounded_channel();
         let writer = Writer { owner, keep, sequence: 0, copies, state_file };
         let _writer = Background::spawn(writer.run(states, report));
-        Ok((Self { newest, outcomes, settled: (0, Ok(())), held: VecDeque::new(), _writer }, state))
+        let (held, publications) = Default::default();
+        Ok((Self { newest, outcomes, settled: (0, Ok(())), held, publications, _writer }, state))
     }
 
-    /// Begins to store a state, and returns its number.
-    pub(crate) fn save(&mut self, state: Value) -> u64 {
-        let number = self.newest.borrow().0 + 1;
-        self.newest.send_replace((number, state));
-        number
+    /// Begins to store a state. One that could not be received counts as refused.
+    pub(crate) fn save(&mut self, state: Result<Value, TaskError>) {
+        self.newest.send_modify(|newest| *newest = (newest.0 + 1, state));
+    }
+
+    /// Returns the number of the newest state.
+    pub(crate) fn newest(&self) -> u64 {
+        self.newest.borrow().0
+    }
+
+    /// Sends messages once the newest state, or a later one, is stored.
+    pub(crate) fn publish_when_stored(&mut self, publications: Vec<Publication>) {
+        let newest = self.newest();
+        self.publications.extend(publications.into_iter().map(|it| (newest, it)));
+        self.release();
     }
 
     /// Sends a report once the state with this number, or a later one, is stored.
@@ -93,14 +108,16 @@ impl Checkpoints {
     }
 
     pub(crate) fn is_settled(&self) -> bool {
-        self.settled.0 == self.newest.borrow().0
+        self.settled.0 == self.newest()
     }
 
-    /// Waits until one more state is settled. Cancel safe.
-    pub(crate) async fn advance(&mut self) {
+    /// Waits until one more state is settled, and returns what the process is told of that. Cancel safe.
+    pub(crate) async fn advance(&mut self) -> (Notice, u64) {
         let stopped = || (self.newest.borrow().0, Err(TaskError::Stopped));
         self.settled = self.outcomes.recv().await.unwrap_or_else(stopped);
         self.release();
+        let (number, outcome) = &self.settled;
+        (if outcome.is_ok() { Notice::Stored } else { Notice::NotStored }, *number)
     }
 
     /// Waits a while for the states that are on their way, and then fails the calls that still wait.
@@ -119,6 +136,10 @@ impl Checkpoints {
 
     fn release(&mut self) {
         let (settled, outcome) = &self.settled;
+        let is_due = |(number, _): &mut (u64, _)| *number <= *settled && outcome.is_ok();
+        while let Some((_, publication)) = self.publications.pop_front_if(is_due) {
+            publication.send();
+        }
         // Calls that run at the same time can finish in another order than their states.
         for (number, reply, report) in std::mem::take(&mut self.held) {
             match outcome {
@@ -133,7 +154,7 @@ impl Checkpoints {
 impl Writer {
     async fn run(
         mut self,
-        mut states: watch::Receiver<(u64, Value)>,
+        mut states: watch::Receiver<(u64, Result<Value, TaskError>)>,
         report: mpsc::UnboundedSender<(u64, Result<(), TaskError>)>,
     ) {
         // A node of 0.5.0 can hold files that it has got from an older node, and these have no role yet.
@@ -153,7 +174,8 @@ impl Writer {
         }
     }
 
-    async fn write(&mut self, state: Value) -> Result<(), TaskError> {
+    async fn write(&mut self, state: Result<Value, TaskError>) -> Result<(), TaskError> {
+        let state = state?;
         let is_large = state.object().is_some_and(|it| it.bytes() > STATE_INLINE_BYTES_MAX);
         let (checkpoint, file) = if is_large {
             let file = file_of(&self.owner, state).await?;

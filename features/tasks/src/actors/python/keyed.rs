@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::demand::Demand;
+use mobula_actors::expansion::{Storing, begin_change};
 use mobula_actors::{
     Actor, ActorRef, CallError, Context, DEADLINE_MAX, Exit, Fault, Kind, Reply, SpawnBoxed,
     protocol,
@@ -28,6 +29,7 @@ use mobula_net::{Rights, Verb};
 use mobula_node::Node;
 use mobula_node::extension::has_own_right;
 use mobula_node::keys::shard_of;
+use mobula_node::topics::internals::Publication;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -144,6 +146,8 @@ impl<const IS_IN_JOURNAL: bool> Actor for PythonKey<IS_IN_JOURNAL> {
     type Args = String;
     type Msg = KeyMsg;
     const IS_BOXED: bool = true;
+    /// The process says which calls have changed the state.
+    const STORING: Storing = Storing::MarkedChanges;
 
     /// A key begins with the name of its class.
     fn shown_as(key: &String) -> Option<&str> {
@@ -287,10 +291,11 @@ impl<const IS_IN_JOURNAL: bool> PythonKey<IS_IN_JOURNAL> {
             None => drop(ctx.cancel_reminder(EXPIRY)),
         }
         if is_stored {
-            ctx.reply_when_stored(reply, Report::Finished(finished));
-        } else {
-            reply.send(Report::Finished(finished));
+            begin_change(ctx);
+            ctx.checkpoint_now();
         }
+        change.publications.into_iter().for_each(Publication::send);
+        reply.send(Report::Finished(finished));
         Ok(())
     }
 }

@@ -20,8 +20,9 @@ use tokio::sync::watch;
 
 use super::{Client, unknown_id};
 use crate::error::TaskError;
+use crate::protocol::AttemptId;
 use crate::python::frames::{Frame, Notice};
-use crate::python::outbox::Loaded;
+use crate::python::outbox::{Loaded, Outbox};
 use crate::value::Value;
 
 /// The messages or changes in one answer.
@@ -48,6 +49,8 @@ enum Operation {
     Set,
     List,
     Watch,
+    /// Like `Publish`, but the message waits for the next state of the actor. For a key, the third input is its call.
+    PublishLater,
 }
 
 /// What a process has opened, by the ids of its requests. Dropping the sender ends the waits for it.
@@ -70,17 +73,21 @@ struct Request {
     data: Value,
     opened: Option<Opened>,
     node: mobula_node::Node,
-    actor: Option<mobula_actors::id::ActorId>,
+    call: AttemptId,
+    outbox: Arc<Outbox>,
     open: OpenTopics,
 }
 
 impl Client {
     pub(super) fn use_topic(&mut self, frame: &Frame) -> Result<(), TaskError> {
         let operation = *Operation::ALL.get(frame.argument as usize).ok_or_else(unknown_id)?;
-        let &[text_bytes, number, opened] = frame.inputs.as_slice() else {
+        let &[text_bytes, number, earlier] = frame.inputs.as_slice() else {
             return Err(unknown_id());
         };
-        let (opened, closed) = self.topics.find(opened).unzip();
+        let (opened, closed) = match operation {
+            Operation::PublishLater => (None, None),
+            _ => self.topics.find(earlier).unzip(),
+        };
         // Whatever follows the frame, such as the last state of an actor, must find this done.
         if let Operation::Advance = operation {
             if let Some(Opened::Feed(feed)) = opened {
@@ -97,7 +104,8 @@ impl Client {
             data: frame.data.clone()?.into(),
             opened,
             node: self.node()?,
-            actor: outbox.actor.get().copied(),
+            call: earlier,
+            outbox: outbox.clone(),
             open: self.topics.clone(),
         };
         self.requests.spawn(async move {
@@ -130,7 +138,8 @@ impl OpenTopics {
 
 impl Request {
     async fn serve(self) -> Result<Vec<Loaded>, Fault> {
-        let Self { id, operation, number, text_bytes, data, opened, node, actor, open } = self;
+        let Self { id, operation, number, text_bytes, data, opened, node, call, outbox, open } =
+            self;
         let data = data.read().await?;
         let (text, value) = data.split_at_checked(text_bytes).ok_or_else(unknown_id)?;
         let (text, value) = (str::from_utf8(text)?, Encoded::from_message_pack(value));
@@ -138,10 +147,16 @@ impl Request {
         // A request that waits must not keep the node alive.
         let relay = Relay::of(&{ node }, text);
         let slow = if number == 1 { Slow::Skip } else { Slow::Wait };
-        let actor = actor.ok_or_else(|| Fault::new("this process is no actor"));
+        let actor =
+            outbox.actor.get().copied().ok_or_else(|| Fault::new("this process is no actor"));
         let opened = match (operation, opened) {
             (Operation::Publish, _) => {
                 relay?.publish(value, Duration::from_millis(number)).await?;
+                return Ok(Vec::new());
+            }
+            (Operation::PublishLater, _) => {
+                let publication = relay?.accept(value, Duration::from_millis(number)).await?;
+                outbox.hold_publication(call, publication)?;
                 return Ok(Vec::new());
             }
             (Operation::Flush, _) => {
@@ -188,7 +203,7 @@ impl Request {
 }
 
 impl Operation {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Publish,
         Self::Flush,
         Self::Stream,
@@ -201,6 +216,7 @@ impl Operation {
         Self::Set,
         Self::List,
         Self::Watch,
+        Self::PublishLater,
     ];
 }
 
