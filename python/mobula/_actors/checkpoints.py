@@ -5,11 +5,13 @@ The states of a run are numbered from 1, here and on the node.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from hashlib import sha256
 from time import monotonic, thread_time
 from typing import TYPE_CHECKING
 
+from .._runtime.errors import ActorDiedError, ActorExit
 from .._runtime.frames import Buffer, Request, frame
 from .._runtime.session import Handle
 from . import state
@@ -40,6 +42,8 @@ class Checkpoints:
         self.changing_calls = 0
         #: Whether the node has publications that wait for the next state.
         self.has_publications = False
+        #: The actor is about to restart from its last stored state.
+        self.has_failed = False
         self.unsaved_calls = 0
         self.is_save_due = False
         self.next_save = 0.0
@@ -68,7 +72,9 @@ class Checkpoints:
         self.next_save = monotonic() + WORK_PER_SAVE * (thread_time() - began)
 
     def is_pending(self) -> bool:
-        """Whether the state may have a change that nobody may see yet."""
+        """Whether a publication has to wait. Even between calls, a task or a thread may change the state."""
+        if self.stores_every_change or self.has_publications:
+            return True
         return self.changing_calls > 0 or self.required > self.stored
 
     def note_publication(self, request: Handle) -> None:
@@ -89,13 +95,19 @@ class Checkpoints:
         return self.changing_calls > 0 or is_refused or (self.stores_every_change and self.digest is None)
 
     def _store_changes(self, number: int) -> None:
+        if self.has_failed:
+            raise ActorDiedError("the actor restarts, because its state cannot be stored")
         previous = None if self.refused == self.sent else self.digest
+        is_exiting = isinstance(sys.exc_info()[1], ActorExit)
         try:
             parts = self.actor.pickled()
         except Exception:
+            if is_exiting:
+                return self._await_required(number, self.has_publications)
             self.digest = None
             # No later call could be answered, so a restart undoes the change.
             if self.stores_every_change and self.actor.can_restart:
+                self.has_failed = True
                 self.actor.session.fail_run(number)
             raise
         if (digest := _digest(parts)) != previous:

@@ -66,7 +66,8 @@ def read_only(method: Method) -> Method:
             return self.prices[item]
 
     An actor that stores every change pickles its state after each other call, to find out whether it has
-    changed. This saves that time. Raises `TypeError` for anything but a function, and for a stored method.
+    changed. This saves that time, so the method must not show what a task or a thread of the actor changes.
+    Raises `TypeError` for anything but a function, and for a stored method.
     """
     if not inspect.isfunction(method):
         raise TypeError(f"`mobula.read_only` takes a method, not {method!r}")

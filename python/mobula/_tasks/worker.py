@@ -18,7 +18,7 @@ from .._actors.resident import Resident
 from .._runtime import sources
 from .._runtime.debugger import breakpoint_in_worker
 from .._runtime.environment import PRIVATE_VARIABLE
-from .._runtime.errors import ActorExit
+from .._runtime.errors import ActorDiedError, ActorExit
 from .._runtime.frames import FIRST_NODE_ID, VERSION, CancelMode, Notice, Request, frame
 from .._runtime.handle import running_call
 from .._runtime.output import name_output
@@ -59,6 +59,8 @@ class Worker(Session):
         self.answers = Answers(self, self.callers)
         self.pool: EventLoop | Threads | None = None
         self.futures: dict[int, Future[Any]] = {}
+        #: Its actor is about to restart.
+        self.has_failed = False
         #: The `running_call` of each of these futures, and that of the latest call.
         self.parents: dict[int, int] = {}
         self.latest_parent = 0
@@ -127,6 +129,7 @@ class Worker(Session):
     def fail_run(self, number: int) -> None:
         if self.backlog.is_closed:
             return
+        self.has_failed = True
         self._stop_taking_calls()
         for other, future in list(self.futures.items()):
             if other != number:
@@ -243,12 +246,20 @@ class Worker(Session):
         self.pool = self.pool or (EventLoop if self.calls.is_async else Threads)(self.calls.concurrency)
         context, began = copy_context(), perf_counter()
         self.parents[number] = running_call.get()
-        future = self.futures[number] = self.pool.submit(call)
-        future.add_done_callback(lambda _: context.run(self._finish_future, number, began))
+
+        def watch(future: Future[Any]) -> None:
+            self.futures[number] = future
+            future.add_done_callback(lambda _: context.run(self._finish_future, number, began))
+            if self.has_failed:
+                future.cancel()
+
+        self.pool.submit(call, watch)
 
     def _finish_future(self, number: int, began: float) -> None:
         future = self.futures.pop(number)
         del self.parents[number]
+        if future.cancelled() and self.has_failed:
+            return self._abandon(number, getattr(future, "has_begun", False), began)
         # Raising it again would give it a frame that holds the future, and so keep the locals of the call.
         if not future.cancelled() and (failure := future.exception()) is not None:
             return self._fail(number, failure, began)
@@ -256,6 +267,14 @@ class Worker(Session):
             self.answers.succeed(number, future.result(), began)
         except BaseException as error:
             self._fail(number, error, began)
+
+    def _abandon(self, number: int, has_begun: bool, began: float) -> None:
+        """Ends a call of an actor that restarts because of another call."""
+        if has_begun:
+            why = "the actor restarts, because another call has left a state that cannot be stored"
+            self._fail(number, ActorDiedError(why), began)
+        elif number > 0:
+            self.writer.send(frame(Request.RETURNED, number))
 
     def _fail(self, number: int, error: BaseException, began: float) -> None:
         if isinstance(error, ActorExit) and self.calls.resident is not None:

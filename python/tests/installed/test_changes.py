@@ -108,9 +108,39 @@ class Actors(WithNode):
         for cls in SmallWallet, AsyncWallet:
             wallet = mobula.actor(cls).remote()
             self.assertEqual(get(wallet.deposit.remote(5)), 5)
+            before, bad = [wallet.deposit.remote(1) for _ in range(2)], wallet.lock.remote()
+            after = [wallet.deposit.remote(1) for _ in range(3)]
             with self.assertRaisesRegex(mobula.SerializationError, "guard"):
-                get(wallet.lock.remote())
-            self.assertEqual(get(wallet.deposit.remote(1)), 6)
+                get(bad)
+            self.assertEqual(sorted(get(before + after)), [6, 7, 8, 9, 10])
+
+    def test_an_actor_can_exit_with_a_state_that_cannot_be_stored(self):
+        @mobula.actor
+        class Closing(SmallWallet):
+            def close(self):
+                self.lock()
+                mobula.exit_actor()
+
+        closing = Closing.remote()
+        for method in closing.close, closing.balance:
+            self.assertRaises(mobula.ActorDiedError, get, method.remote())
+
+    def test_an_answer_does_not_show_what_a_later_coroutine_changes(self):
+        @mobula.actor
+        class Log(SmallWallet):
+            async def read(self):
+                await asyncio.sleep(0)
+                return self.entries
+
+            async def write(self):
+                await asyncio.sleep(0)
+                self.entries.append("later")
+
+        log = Log.remote()
+        for count in range(20):
+            read, written = log.read.remote(), log.write.remote()
+            self.assertEqual(len(get(read)), count)
+            get(written)
 
     def test_a_read_waits_for_the_change_that_it_shows(self):
         wallet = mobula.actor(StoredWallet, restarts=100).remote()
@@ -177,13 +207,24 @@ class Actors(WithNode):
                 await topic.publish_async(self.cents)
                 await asyncio.Event().wait()
 
-        topic, ticker = mobula.topic("ticks"), Ticker.remote()
-        pid = get(ticker.pid.remote())
-        with topic.stream() as ticks:
-            ticker.run.remote(topic)
-            self.assertEqual(ticks.get(PATIENCE_S), 1)
-        os.kill(pid, 9)
-        self.assertEqual(ask(ticker.balance), 1)
+            def run_as_task(self, topic):
+                self.tasks.append(asyncio.create_task(self.run(topic)))
+
+            def __getstate__(self):
+                return {"cents": self.cents}
+
+            def __init__(self):
+                self.cents, self.tasks = 0, []
+
+        topic = mobula.topic("ticks")
+        for method in "run", "run_as_task":
+            ticker = Ticker.remote()
+            pid = get(ticker.pid.remote())
+            with topic.stream() as ticks:
+                getattr(ticker, method).remote(topic)
+                self.assertEqual(ticks.get(PATIENCE_S), 1)
+            os.kill(pid, 9)
+            self.assertEqual(ask(ticker.balance), 1)
 
 
 class Keys(WithNode):
