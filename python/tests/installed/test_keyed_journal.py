@@ -222,7 +222,7 @@ class OnOneNode(TestCase):
         end.touch()
         get(held)
         self.await_move()
-        self.assertEqual(mobula.list_keys(Cart), [*sorted(path.name for path in began), "zoe"])
+        self.assertEqual(mobula.list_keys(Cart), sorted(path.name for path in began))
         self.assertEqual(items(Cart, "zoe"), [])
 
     def test_a_stuck_key_in_the_journal_can_be_killed(self):
