@@ -24,6 +24,8 @@ CHECKPOINT_CALLS = 1000
 CHECKPOINT_INTERVAL_S = 10.0
 # Between two periodic checkpoints, the actor works for at least this many times as long as saving takes.
 WORK_PER_SAVE = 20
+# Up to this size, a state is compared by its snapshot first.
+SNAPSHOT_BYTES_MAX = 4096
 # The argument of a frame without a state, whose call waits for the previous one.
 SAME_STATE = 1
 
@@ -38,6 +40,8 @@ class Checkpoints:
         self.stored = self.refused = 0
         #: The hash of the last state that was sent, or None if the present state may be another.
         self.digest: bytes | None = None
+        #: That state once more, if it is small and plain, and a call has left it unchanged.
+        self.snapshot: bytes | None = None
         #: The running calls whose changes have to be stored.
         self.changing_calls = 0
         #: Whether the node has publications that wait for the next state.
@@ -98,6 +102,8 @@ class Checkpoints:
         if self.has_failed:
             raise ActorDiedError("the actor restarts, because its state cannot be stored")
         previous = None if self.refused == self.sent else self.digest
+        if previous and self.snapshot and self.snapshot == state.snapshot(self.actor.instance):
+            return self._await_required(number, self.has_publications)
         is_exiting = isinstance(sys.exc_info()[1], ActorExit)
         try:
             parts = self.actor.pickled()
@@ -114,7 +120,9 @@ class Checkpoints:
             self._send(number, parts, digest)
             self.required = self.sent
         else:
-            self.digest, self.required = digest, self.sent
+            self.required = self.sent
+            if sum(map(len, parts)) <= SNAPSHOT_BYTES_MAX:
+                self.snapshot = state.snapshot(self.actor.instance)
             self._await_required(number, self.has_publications)
 
     def _store_for_publications(self) -> None:
@@ -123,6 +131,7 @@ class Checkpoints:
 
     def _send(self, number: int, parts: list[Buffer], digest: bytes) -> None:
         self.digest = digest
+        self.snapshot = None
         self.sent += 1
         self.unsaved_calls = 0
         self.has_publications = False

@@ -11,11 +11,13 @@ from __future__ import annotations
 
 import inspect
 import json
+import pickle
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from functools import lru_cache, partial
+from io import BytesIO
 from struct import pack, unpack_from
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from .._runtime import pickling
 from .._runtime.errors import SerializationError
@@ -162,6 +164,19 @@ def save(
     return [*parts, pack(f"<{len(handles) + 1}I", *map(given.index, handles), len(handles))]
 
 
+def snapshot(instance: Any) -> bytes | None:
+    """Pickles attributes of built-in types much faster than `save` does. Returns None for other states."""
+    cls: Any = type(instance)
+    if has_getstate(cls) or _slots(cls):
+        return None
+    file = BytesIO()
+    try:
+        _PlainPickler(file).dump(vars(instance))
+    except (TypeError, RecursionError):
+        return None
+    return file.getvalue()
+
+
 def restore(instance: Any, saved: Buffer, given: Sequence[Handle] = ()) -> None:
     """Applies the result of `save` to an instance that has just been constructed."""
     (count,) = unpack_from("<I", saved, len(saved) - 4)
@@ -191,6 +206,11 @@ def notes_in(saved: Buffer) -> dict[str, Any]:
         return {}
     end = len(rest) - len(MARK) - 4
     return dict(json.loads(bytes(rest[end - unpack_from("<I", rest, end)[0] : end])))
+
+
+class _PlainPickler(pickle.Pickler):
+    def reducer_override(self, value: object) -> NoReturn:
+        raise TypeError
 
 
 class _Deleted:

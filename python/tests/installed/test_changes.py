@@ -29,7 +29,7 @@ class Wallet:
         self.days[day] += 1
 
     def summary(self):
-        return self.cents, self.entries, float(self.days.sum())
+        return self.cents, self.entries, float(np.sum(self.days))
 
     def announce(self, topic, then=None):
         self.cents += 1
@@ -60,7 +60,7 @@ class StoredWallet(Wallet):
 class SmallWallet(StoredWallet):
     def __init__(self):
         super().__init__()
-        self.days = np.zeros(10)
+        self.days = [0] * 10
 
 
 def crash():
@@ -83,13 +83,16 @@ def ask(method):
 class Actors(WithNode):
     def test_each_kind_of_change_survives_a_kill_as_in_a_plain_object(self):
         seeded = random.Random(7)
-        wallet, plain = mobula.actor(StoredWallet, restarts=100).remote(), StoredWallet()
-        for _ in range(6):
-            for _ in range(seeded.randrange(1, 5)):
-                name, argument = seeded.choice(["deposit", "note", "mark"]), seeded.randrange(1, 10)
-                self.assertEqual(get(getattr(wallet, name).remote(argument)), getattr(plain, name)(argument))
-            os.kill(get(wallet.pid.remote()), 9)
-            self.assertEqual(ask(wallet.summary), plain.summary())
+        for cls in StoredWallet, SmallWallet:
+            wallet, plain = mobula.actor(cls, restarts=100).remote(), cls()
+            for _ in range(4):
+                pid = get(wallet.pid.remote())
+                for name in seeded.choices(["deposit", "note", "mark"], k=seeded.randrange(1, 5)):
+                    self.assertEqual(get(wallet.summary.remote()), plain.summary())
+                    number = seeded.randrange(1, 10)
+                    self.assertEqual(get(getattr(wallet, name).remote(number)), getattr(plain, name)(number))
+                os.kill(pid, 9)
+                self.assertEqual(ask(wallet.summary), plain.summary())
 
     def test_with_periodic_checkpoints_only_a_stored_method_waits(self):
         wallet = mobula.actor(SmallWallet, checkpoint=True).remote()
