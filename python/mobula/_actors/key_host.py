@@ -82,7 +82,8 @@ class KeyHost:
         present = saved if saved and state.is_read_only(method) else constructed.pickled()
         # A key that has only been read leaves nothing behind, unless its constructor makes up an id or so.
         if present == first_state and present == (constructed.first_state or construct().pickled()):
-            present, constructed = b"", constructed._replace(first_state=first_state)
+            present = b""
+            constructed = constructed._replace(first_state=first_state)
         waits = is_stored or (present != saved and not is_periodic)
         self.session.writer.send(frame(Request.KEY_STATE, number, [present], expiry_ms << 1 | waits))
         with self.lock:

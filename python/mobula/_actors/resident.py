@@ -99,9 +99,8 @@ class Resident:
                 logging.getLogger("mobula.actors").exception("an actor could not be constructed again")
             raise
         self.instance = instance
-        self.checkpoints.stores_every_change = self.keeps_state is True and state.has_stored_methods(
-            type(instance)
-        )
+        if self.keeps_state is True:
+            self.checkpoints.stores_every_change = state.has_stored_methods(type(instance))
         # By this first checkpoint, a later run knows that the constructor has once succeeded.
         if self.can_restart and not self.is_restarted:
             self.checkpoints.save(number)

@@ -78,14 +78,17 @@ class ActorSpec:
         role = "concurrent_actor" if actor.is_concurrent else "actor"
         submitter = Submitter(Request.SPAWN, actor.name, self._options, role)
         code, digest = self._code.store(session)
-        facts = (
-            actor.concurrency,
-            self._code.is_async,
-            self._how_state_is_kept(),
-            can_restart,
-            self._variables,
+        target = Construction(
+            digest=digest,
+            key=actor.key,
+            concurrency=actor.concurrency,
+            is_async=self._code.is_async,
+            keeps_state=self._how_state_is_kept(),
+            can_restart=can_restart,
+            variables=self._variables,
+            has_cores=self._options.cpus > 0,
+            description=actor,
         )
-        target = Construction(digest, actor.key, *facts, self._options.cpus > 0, actor)
         return [submitter.plan(session), *submitter.store_constructor(code, target, self._args, self._kwargs)]
 
 

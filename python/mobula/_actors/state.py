@@ -29,7 +29,8 @@ Method = TypeVar("Method", bound=Callable[..., Any])
 
 MARK = b"\0mobula arguments"
 # The attributes by which methods are marked.
-STORED, READ_ONLY = "__mobula_stored__", "__mobula_read_only__"
+STORED = "__mobula_stored__"
+READ_ONLY = "__mobula_read_only__"
 
 #: While a call of a key runs, this has the number of that call.
 key_call: ContextVar[list[int]] = ContextVar("key_call")

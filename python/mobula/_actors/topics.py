@@ -115,8 +115,9 @@ class Topic:
         publication = self.name, encode(message), int(min(timeout, TIMEOUT_MAX_S) * 1000)
         if at_once:
             return ask(requests.PUBLISH, *publication)
-        for call in state.key_call.get(()):
-            return ask(requests.PUBLISH_LATER, *publication, call=call)
+        # The copy keeps the number, even if the call ends on another thread meanwhile.
+        if running := list(state.key_call.get(())):
+            return ask(requests.PUBLISH_LATER, *publication, call=running[0])
         if (actor := resident.current()) is None or not actor.checkpoints.is_pending():
             return ask(requests.PUBLISH, *publication)
         request = ask(requests.PUBLISH_LATER, *publication)

@@ -104,7 +104,8 @@ impl Relay {
         patience: Duration,
         take: impl Fn(MutexGuard<'_, Outbox>, Encoded) -> T,
     ) -> Result<T, TopicError> {
-        let (bytes, max) = (body.bytes.len(), self.topics.message_bytes_max);
+        let bytes = body.bytes.len();
+        let max = self.topics.message_bytes_max;
         if bytes > max {
             return Err(TopicError::TooLarge { bytes, max });
         }

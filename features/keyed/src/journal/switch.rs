@@ -26,8 +26,7 @@ use crate::replica::Replica;
 use crate::service::label;
 use crate::sharding::{Directory, Inbox, Shard, shard_of};
 use crate::shards::Shards;
-use crate::subscriptions::Subscribers;
-use crate::subscriptions::is_list;
+use crate::subscriptions::{Subscribers, is_list};
 
 /// The name of the mark. No list of subscribers has it, since theirs go on with a hexadecimal digit.
 const MARK: &str = "\0journal";

@@ -80,7 +80,8 @@ impl Checkpoints {
         let (report, outcomes) = mpsc::unbounded_channel();
         let writer = Writer { owner, keep, sequence: 0, copies, state_file };
         let _writer = Background::spawn(writer.run(states, report));
-        let (held, publications) = Default::default();
+        let held = VecDeque::new();
+        let publications = VecDeque::new();
         Ok((Self { newest, outcomes, settled: (0, Ok(())), held, publications, _writer }, state))
     }
 
